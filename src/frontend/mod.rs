@@ -36,7 +36,7 @@ pub use idle::OpenConnections;
 pub(crate) use keyspace::ScanParameters;
 pub use limits::{Limits, MessageLimit};
 pub use request_guard::RequestGuard;
-pub(crate) use request_guard::{InlineRequests, Origin};
+pub(crate) use request_guard::{Origin, SingleOwnerRequests};
 pub use status::ApiError;
 pub(crate) use status::http_status;
 pub use transit::{Reservation, Transit};

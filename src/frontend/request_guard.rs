@@ -3,16 +3,16 @@
 //! Every request is measured from its arrival to its end, including requests that the client cancels.
 
 mod batches;
-mod inline;
 mod logged;
 mod refusals;
 mod retries;
+mod single_owner;
 mod traced;
 mod traffic;
 mod value_sizes;
 
-pub(crate) use inline::InlineRequests;
 pub use refusals::Refusals;
+pub(crate) use single_owner::SingleOwnerRequests;
 pub(crate) use traced::within_span;
 pub(crate) use traffic::Origin;
 

@@ -240,7 +240,7 @@ impl Replica {
                 };
                 if !vote.is_full
                     && *origin == Origin::Proposal
-                    && self.is_only_owner(operation.slot)
+                    && self.is_single_owner(operation.slot)
                 {
                     // The coordinator must repeat the write, and could not tell whether a client has seen this attempt.
                     return OperationReply::Failed(Failure::WrongConfig);
@@ -352,10 +352,10 @@ impl Replica {
     }
 
     #[cold]
-    fn is_only_owner(&self, slot: Slot) -> bool {
+    fn is_single_owner(&self, slot: Slot) -> bool {
         self.snapshot
             .configuration(slot)
-            .is_some_and(|it| it.sole_owner().is_some())
+            .is_some_and(|it| it.single_owner().is_some())
     }
 
     fn note_reply(&self, query: &NoteQuery, vote: Vote) -> ReadReply {

@@ -138,7 +138,7 @@ impl InProcessClient {
             return reply;
         }
         if let Step::Transaction(transaction) = &step
-            && let Some(reply) = self.transact_inline(transaction)
+            && let Some(reply) = self.transact_as_single_owner(transaction)
         {
             return reply;
         }
@@ -151,7 +151,7 @@ impl InProcessClient {
         match step.run(requests.clone()).await {
             Reply::Deferred(later) => {
                 let (key, bytes) = *later;
-                requests.next_turn().read_deferred(key, bytes).await
+                requests.with_new_deadline().read_deferred(key, bytes).await
             }
             reply => reply,
         }
@@ -174,7 +174,7 @@ impl InProcessClient {
         match keys {
             Keys::Get(names) => {
                 let (owner, mut out) = (owner(names.first()?)?, BytesMut::new());
-                self.route.get_many_locally(
+                self.route.get_many_as_single_owner(
                     &owner,
                     (database, names),
                     self.session.protocol,
@@ -185,16 +185,16 @@ impl InProcessClient {
             Keys::Set(pairs) => {
                 let owner = owner(&pairs.first()?.0)?;
                 self.route
-                    .set_many_locally(&owner, database, pairs)
+                    .set_many_as_single_owner(&owner, database, pairs)
                     .map(|()| OK)
             }
             Keys::Delete(_) | Keys::Exist(_) => None,
         }
     }
 
-    fn transact_inline(&self, transaction: &Transaction) -> Option<Reply> {
+    fn transact_as_single_owner(&self, transaction: &Transaction) -> Option<Reply> {
         let owner = self.single_owner(transaction.declared_keys().next()?)?;
-        self.route.transact_inline(&owner, transaction)
+        self.route.transact_as_single_owner(&owner, transaction)
     }
 
     fn single_owner(&self, key: &Key) -> Option<SingleOwner<'_>> {

@@ -5,17 +5,20 @@ use std::sync::Arc;
 
 use bytes::BytesMut;
 
-use super::{
-    Connection, Event, PendingCommand,
-    inline::{first_key, write_reply},
-};
+use super::{Connection, Event, PendingCommand};
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult},
-    frontend::{InlineRequests, transit::SMALL_BYTES},
+    frontend::{SingleOwnerRequests, transit::SMALL_BYTES},
     resp::{
         commands::command::Keys,
-        execute::{many, requests::Route, step::Step, transactions::Transaction},
+        execute::{
+            many,
+            requests::Route,
+            single_owner::{first_key, write_reply},
+            step::Step,
+            transactions::Transaction,
+        },
         wire::reply::{Protocol, Reply},
     },
     telemetry::Api,
@@ -107,7 +110,7 @@ pub(super) fn read_one(
 /// Otherwise a large reply takes the general path, which limits the memory of replies that wait.
 #[inline(never)]
 fn read(
-    reads: &mut InlineRequests<'_>,
+    reads: &mut SingleOwnerRequests<'_>,
     route: &Route,
     step: &Step,
     is_next: bool,
@@ -131,12 +134,14 @@ fn read(
         }
         Step::Each(database, keys @ Keys::Exist(_), caller) => {
             let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
-            match route.transact_inline(owner, &transaction)? {
+            match route.transact_as_single_owner(owner, &transaction)? {
                 Reply::Array(replies) => Some(many::reply_of(keys, replies)),
                 reply => Some(reply),
             }
         }
-        Step::Transaction(transaction) => route.transact_inline(owner, transaction).filter(fits),
+        Step::Transaction(transaction) => route
+            .transact_as_single_owner(owner, transaction)
+            .filter(fits),
         _ => None,
     })
 }

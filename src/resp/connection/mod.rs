@@ -9,7 +9,6 @@
 //! again when the reply to that read is the next one to send.
 
 pub(super) mod in_process;
-mod inline;
 mod large_replies;
 mod local_reads;
 mod order;
@@ -17,6 +16,7 @@ mod outbox;
 mod pushes;
 mod queue;
 mod session;
+mod start;
 mod timing;
 mod traffic;
 mod transfer;
@@ -434,7 +434,7 @@ impl Connection {
             // Inline reads would bypass `AbsentWatches`.
             let may_be_inline = self.window.is_empty() && !self.session.is_watching();
             if may_be_inline && !self.pending.is_empty() {
-                if let Some(event) = self.execute_inline() {
+                if let Some(event) = self.execute_as_single_owner() {
                     return Some(event);
                 }
                 // More commands may have arrived.

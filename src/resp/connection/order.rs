@@ -75,7 +75,7 @@ impl Connection {
             .pending
             .front()
             .and_then(|it| it.step.first_key())
-            .is_some_and(|key| coordinator.is_only_owner(key));
+            .is_some_and(|key| coordinator.is_single_owner(key));
         if is_local && !has_waited {
             return false;
         }

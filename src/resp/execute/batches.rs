@@ -151,7 +151,7 @@ impl Requests {
                     Some(Ok(done)) => self.reply_of_update(done, None),
                     Some(Err(refusal)) => refused(&refusal),
                     None => {
-                        let requests = self.next_turn();
+                        let requests = self.with_new_deadline();
                         singles.push((
                             replies.len(),
                             Box::pin(async move {

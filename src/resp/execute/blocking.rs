@@ -142,7 +142,9 @@ impl Blocked {
         // Contended keys are mostly in transactions, where a check would cost as much as taking.
         if let Some(first) = attempts.first().filter(|it| {
             self.seems_ready(requests, it)
-                || requests.next_turn().joins_transactions(&it.0[0], true)
+                || requests
+                    .with_new_deadline()
+                    .joins_transactions(&it.0[0], true)
         }) {
             if let Some(reply) = self.take(requests, first, taking).await {
                 return Some(reply);
@@ -275,7 +277,11 @@ impl Blocked {
                 ..self.caller
             },
         );
-        match requests.next_turn().read(keys[0].clone(), probe).await {
+        match requests
+            .with_new_deadline()
+            .read(keys[0].clone(), probe)
+            .await
+        {
             error if error.is_error() => Err(error),
             reply => Ok(has_element(&reply)),
         }
@@ -294,7 +300,7 @@ impl Blocked {
 
     /// Executes a command without waiting. `None` if its reply is null.
     async fn execute(&self, requests: &Requests, keys: &[Key], call: Call) -> Option<Reply> {
-        let requests = requests.next_turn();
+        let requests = requests.with_new_deadline();
         let reply = match keys {
             [key] if call.is_write => {
                 requests

@@ -245,7 +245,7 @@ impl Requests {
                         .await?;
                 Ok(CommandResult::default())
             };
-            self.next_turn().execute(op, work).await?;
+            self.with_new_deadline().execute(op, work).await?;
         }
         Ok(answer)
     }

@@ -128,12 +128,12 @@ impl Requests {
         }
         match keys {
             Keys::Get(names) => self.get_many(database, names, caller).await,
-            Keys::Set(pairs) => self.next_turn().set_many(database, pairs).await,
+            Keys::Set(pairs) => self.with_new_deadline().set_many(database, pairs).await,
             Keys::Delete(names) => {
                 let names = deduplicate(names.into_iter().map(|name| (name, ())));
                 let commands = names.into_iter().map(|(name, ())| (name, Command::Delete));
                 found(
-                    self.next_turn()
+                    self.with_new_deadline()
                         .each(database, commands, Detail::ResultOnly)
                         .await,
                 )
@@ -157,7 +157,7 @@ impl Requests {
         while items.len() > 0 {
             let part =
                 Transaction::of_items(items.by_ref().take(ATOMIC_KEYS_MAX).collect(), caller);
-            match self.next_turn().transact(part).await {
+            match self.with_new_deadline().transact(part).await {
                 Reply::Array(more) => replies.extend(more),
                 Reply::Error(first) if !replies.is_empty() => {
                     return partly_applied(replies.len(), count, &first);
@@ -203,7 +203,7 @@ impl Requests {
             .chunks(CONCURRENT_MAX)
             .zip(states.chunks(CONCURRENT_MAX))
         {
-            let deadline = self.next_turn().deadline(Op::Get).ok()?;
+            let deadline = self.with_new_deadline().deadline(Op::Get).ok()?;
             is_unchanged = is_unchanged
                 && guard
                     .coordinator
@@ -215,7 +215,7 @@ impl Requests {
         }
         Some(
             match Box::pin(
-                self.next_turn()
+                self.with_new_deadline()
                     .transact(Transaction::of_items(items, caller)),
             )
             .await
@@ -231,7 +231,7 @@ impl Requests {
         let mut snapshot = Snapshot::default();
         for some in names.chunks(CONCURRENT_MAX) {
             for outcome in self
-                .next_turn()
+                .with_new_deadline()
                 .read_each(database, some, (Command::Exists, detail))
                 .await
             {
@@ -348,7 +348,7 @@ impl Requests {
                 break;
             }
             for outcome in self
-                .next_turn()
+                .with_new_deadline()
                 .read_each(database, some, (Command::Get, detail))
                 .await
             {
@@ -463,7 +463,7 @@ impl Requests {
             // After an error, the next group gets no new deadline. Otherwise, if no quorum is reachable, the command
             // would wait for one timeout per group.
             if some.iter().all(Result::is_ok) {
-                current = self.next_turn();
+                current = self.with_new_deadline();
             }
             outcomes.extend(some);
         }

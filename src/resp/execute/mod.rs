@@ -3,7 +3,7 @@
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
 //!   `batches`: executes commands of a pipeline together. `pipelines`: commits commands of a pipeline together.
 //! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
-//! - `local`: GET, MGET and MSET of keys that only this node owns.
+//! - `single_owner`: commands on keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted. `turnaround`: how soon a client sends its next one.
@@ -18,7 +18,6 @@ pub(super) mod access_set;
 mod batches;
 pub(super) mod blocking;
 mod cluster;
-pub(super) mod local;
 pub(super) mod many;
 mod own_flush;
 mod pending_keys;
@@ -28,6 +27,7 @@ pub(in crate::resp) mod reply_order;
 mod reply_room;
 pub(super) mod requests;
 pub(super) mod scripts;
+pub(super) mod single_owner;
 pub(super) mod step;
 pub(super) mod traced;
 pub(super) mod transactions;

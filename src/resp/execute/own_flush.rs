@@ -40,10 +40,10 @@ impl Requests {
     ) -> Vec<(Key, Arc<State>, CommandResult)> {
         let mut absent = Vec::new();
         for some in watched.chunks(CONCURRENT_REQUESTS) {
-            let turn = self.next_turn();
+            let renewed = self.with_new_deadline();
             let reads = some
                 .iter()
-                .map(|(key, _)| turn.ask(key.clone(), Command::Exists));
+                .map(|(key, _)| renewed.ask(key.clone(), Command::Exists));
             for ((key, state), read) in some.iter().zip(join_all(reads).await) {
                 match read {
                     Ok(done) if done.found => {}

@@ -94,11 +94,15 @@ impl Requests {
         for step in steps {
             // After a timeout, the next command gets no new deadline. Otherwise each one would wait as long.
             if !replies.last().is_some_and(is_unavailable) {
-                self = self.next_turn();
+                self = self.with_new_deadline();
             }
             replies.push(match step.run(self.clone()).await {
                 // A later read could see the commands that follow.
-                Reply::Deferred(later) => self.next_turn().read_deferred(later.0, later.1).await,
+                Reply::Deferred(later) => {
+                    self.with_new_deadline()
+                        .read_deferred(later.0, later.1)
+                        .await
+                }
                 reply => reply,
             });
         }

@@ -121,7 +121,7 @@ impl Requests {
                 ..Arc::unwrap_or_clone(ahead)
             };
             self.route.sent_replies.await_earlier(self.place).await;
-            return Box::pin(self.next_turn().read_next(key, function)).await;
+            return Box::pin(self.with_new_deadline().read_next(key, function)).await;
         }
         self.read_next(key, function).await
     }
@@ -177,7 +177,11 @@ impl Requests {
                 Ok(room) => room,
                 Err(refusal) => return refused(&refusal),
             };
-            let reply = match self.next_turn().ask(key.clone(), Command::Get).await {
+            let reply = match self
+                .with_new_deadline()
+                .ask(key.clone(), Command::Get)
+                .await
+            {
                 Ok(done) => Form::Value.reply(done),
                 Err(refusal) => return refused(&refusal),
             };

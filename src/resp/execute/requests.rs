@@ -185,7 +185,7 @@ pub(in crate::resp) struct Requests {
 
 impl Requests {
     /// Returns a copy whose deadlines count from now, so that each part of a long command has its own timeout.
-    pub(in crate::resp) fn next_turn(&self) -> Self {
+    pub(in crate::resp) fn with_new_deadline(&self) -> Self {
         Self {
             route: Arc::clone(&self.route),
             arrived: self.route.guard.clock.monotonic(),
@@ -225,7 +225,10 @@ impl Requests {
         let untracked = self.tracked_by(None);
         Box::pin(async move {
             let request = tracked.begin(&key, &command).await;
-            let result = untracked.next_turn().ask_for((key, command), detail).await;
+            let result = untracked
+                .with_new_deadline()
+                .ask_for((key, command), detail)
+                .await;
             request.end(result.as_ref().ok());
             result
         })
@@ -309,7 +312,7 @@ impl Requests {
         detail: Detail,
     ) -> Result<CommandResult, ApiError> {
         loop {
-            let next = self.next_turn();
+            let next = self.with_new_deadline();
             match next.ask_once((key.clone(), command.clone()), detail).await {
                 Err(refusal)
                     if is_leased(&refusal)
@@ -387,7 +390,10 @@ impl Requests {
             Err(unknown @ ApiError::Request(RequestError::Unknown { .. }))
                 if !self.route.guard.coordinator.supports_receipts() =>
             {
-                repeated_delete(unknown, self.next_turn().ask(key, Command::Delete).await)
+                repeated_delete(
+                    unknown,
+                    self.with_new_deadline().ask(key, Command::Delete).await,
+                )
             }
             Err(refusal) => Err(refusal),
         }

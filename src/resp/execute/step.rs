@@ -240,7 +240,7 @@ impl Requests {
             is_exec: false,
             caller,
         };
-        self.next_turn().transact(transaction).await
+        self.with_new_deadline().transact(transaction).await
     }
 
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
@@ -334,7 +334,7 @@ impl Requests {
                 calls: function.calls[executed..].into(),
                 ..KeyFunction::clone(&function)
             });
-            self = self.next_turn();
+            self = self.with_new_deadline();
         }
     }
 
@@ -343,7 +343,7 @@ impl Requests {
         let mut replies = Vec::with_capacity(function.calls.len());
         for call in &function.calls {
             let single = Arc::new(KeyFunction::single(call.clone(), function.caller));
-            replies.push(self.next_turn().change(key.clone(), single).await);
+            replies.push(self.with_new_deadline().change(key.clone(), single).await);
         }
         replies
     }

@@ -9,7 +9,6 @@
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
 //!   `joined`: commands on one key that join them. `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
-//! - `inline`: transactions whose keys only this node owns.
 //! - `deletes`: commits a script that deletes very many keys. `per_key`: commits while a member runs an older release.
 
 mod attempt;
@@ -17,14 +16,13 @@ mod deletes;
 mod encoding;
 mod gather;
 mod group;
-mod inline;
 mod jobs;
 mod joined;
 mod long_run;
 mod outbox;
 mod per_key;
 mod retries;
-mod run;
+pub(super) mod run;
 mod schedule;
 pub(in crate::resp) mod scheduler;
 mod sequencer;
@@ -199,11 +197,11 @@ impl Transaction {
         self.items.iter().any(Item::may_write)
     }
 
-    fn needs_watch_check(&self, coordinator: &Coordinator) -> bool {
+    pub(super) fn needs_watch_check(&self, coordinator: &Coordinator) -> bool {
         (self.watched.iter()).any(|it| it.state.needs_check(coordinator.now_millis()))
     }
 
-    fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
+    pub(super) fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
         self.items.iter().filter_map(|item| match item {
             Item::Script(script) => Some(&**script),
             _ => None,
@@ -240,14 +238,17 @@ impl Requests {
     /// Executes WATCH: records the newest version of each key, and whether the key has a value.
     pub(in crate::resp) async fn watch(&self, watched: &[Watched]) -> Reply {
         for some in watched.chunks(CONCURRENT_REQUESTS) {
-            let turn = &self.next_turn();
+            let renewed = &self.with_new_deadline();
             let began_millis = self.route.guard.coordinator.now_millis();
             let reads = some.iter().map(|watched| async move {
-                let done = turn.ask(watched.key.clone(), Command::Exists).await?;
+                let done = renewed.ask(watched.key.clone(), Command::Exists).await?;
                 watched.state.begin(&done, began_millis);
                 if !done.found {
-                    turn.route.absent_watches.add(&watched.key, &watched.state);
-                    turn.check_watches_in_background();
+                    renewed
+                        .route
+                        .absent_watches
+                        .add(&watched.key, &watched.state);
+                    renewed.check_watches_in_background();
                 }
                 Ok::<_, ApiError>(())
             });
@@ -336,7 +337,11 @@ impl Requests {
             }
             match items.next() {
                 Some(Item::Ask(database, question)) => {
-                    replies.push(self.next_turn().ask_for_client(database, question).await);
+                    replies.push(
+                        self.with_new_deadline()
+                            .ask_for_client(database, question)
+                            .await,
+                    );
                 }
                 _ => return Reply::Array(replies),
             }
@@ -360,10 +365,10 @@ impl Requests {
         let mut replies: Vec<Reply> = replies.by_ref().collect();
         let mut limit = ReplyLimit::of_transaction(transaction.caller);
         for some in groups.chunks(CONCURRENT_REQUESTS) {
-            let turn = self.next_turn();
+            let renewed = self.with_new_deadline();
             let answers = some.iter().map(|(key, places)| {
                 let function = function_of(transaction, places);
-                turn.answer_together((*key).clone(), function, limit.is_exceeded())
+                renewed.answer_together((*key).clone(), function, limit.is_exceeded())
             });
             for ((_, places), answer) in some.iter().zip(join_all(answers).await) {
                 limit.count(&answer);

@@ -106,7 +106,7 @@ struct SharedConfiguration {
     id: SlotConfiguration,
     configuration: Configuration,
     /// The owner, if there is only one. Duplicated from `configuration` to save each request two cache misses.
-    sole_owner: Option<NodeId>,
+    single_owner: Option<NodeId>,
     /// Number of slots that use it.
     slots: u8,
 }
@@ -147,7 +147,7 @@ impl Chunk {
         if known.is_none() {
             let shared = SharedConfiguration {
                 id,
-                sole_owner: configuration.sole_owner(),
+                single_owner: configuration.single_owner(),
                 configuration,
                 slots: 0,
             };
@@ -165,7 +165,7 @@ impl Chunk {
     /// Whether this node is the slot's only owner, is full, and has not closed the slot.
     fn serves_alone(&self, position: usize) -> bool {
         self.get(position).is_some_and(|(role, shared)| {
-            role.is_owner && role.is_full && !role.is_closed && shared.sole_owner.is_some()
+            role.is_owner && role.is_full && !role.is_closed && shared.single_owner.is_some()
         })
     }
 
@@ -268,14 +268,14 @@ impl SlotSnapshot {
             .is_some_and(|(role, _)| role.is_owner && role.is_full)
     }
 
-    /// Whether [`PublishedSlots::of_sole_owner`] has a result for every key. Requests then need not look up their slots.
-    pub const fn serves_all_alone(&self) -> bool {
+    /// Whether [`PublishedSlots::of_single_owner`] has a result for every key. Requests then need not look up their slots.
+    pub const fn is_single_owner_of_all(&self) -> bool {
         self.slots > 0 && self.served_alone == self.slots
     }
 
     /// Prefetches the entries of these slots into the CPU cache.
     pub fn prefetch(&self, slots: impl Iterator<Item = Slot>) {
-        if self.serves_all_alone() {
+        if self.is_single_owner_of_all() {
             return;
         }
         let roots = slots.filter_map(|slot| self.root(slot));
@@ -365,18 +365,18 @@ impl PublishedSlots {
     /// Returns the slot of a key and its configuration if this node is the only owner, is full, and has not closed the
     /// slot. `owner` must be the id of this node. Unlike [`of_key`](Self::of_key), this does not clone the
     /// configuration, because all threads would contend for its reference count.
-    pub fn of_sole_owner(&self, key: &Key, owner: NodeId) -> Option<(Slot, SlotConfiguration)> {
+    pub fn of_single_owner(&self, key: &Key, owner: NodeId) -> Option<(Slot, SlotConfiguration)> {
         let snapshot = self.snapshot.load();
         let slot = snapshot.slot(key);
         let (role, shared) = snapshot.access(slot)?;
         let can_answer = role.is_full && !role.is_closed;
-        let is_sole_owner = can_answer && shared.sole_owner == Some(owner);
-        is_sole_owner.then_some((slot, shared.id))
+        let is_single_owner = can_answer && shared.single_owner == Some(owner);
+        is_single_owner.then_some((slot, shared.id))
     }
 
-    /// See [`SlotSnapshot::serves_all_alone`].
-    pub fn serves_all_alone(&self) -> bool {
-        self.snapshot.load().serves_all_alone()
+    /// See [`SlotSnapshot::is_single_owner_of_all`].
+    pub fn is_single_owner_of_all(&self) -> bool {
+        self.snapshot.load().is_single_owner_of_all()
     }
 
     /// Hash of the slot's root. Requests between nodes include this hash.
@@ -554,7 +554,7 @@ mod tests {
         );
         let opened = table.refresh(&closed, &SlotSet::new()).unwrap_or_default();
         assert!(is_open(&opened, 7));
-        assert!(opened.serves_all_alone() && !closed.serves_all_alone());
+        assert!(opened.is_single_owner_of_all() && !closed.is_single_owner_of_all());
         assert!(table.refresh(&opened, &SlotSet::new()).is_none());
     }
 }

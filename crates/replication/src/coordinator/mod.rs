@@ -537,7 +537,7 @@ impl Coordinator {
 
     /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.
     fn has_receipts(&self, placement: &Placement) -> bool {
-        placement.configuration.sole_owner() != Some(self.own) && self.supports_receipts()
+        placement.configuration.single_owner() != Some(self.own) && self.supports_receipts()
     }
 
     /// This node's place among the owners of a key, from 0. `None` if it is no owner.

@@ -223,7 +223,7 @@ impl Marks {
         let present = self.context.store.seal().unwrap_or_default();
         let has_peers = candidates
             .iter()
-            .any(|it| it.configuration.sole_owner().is_none());
+            .any(|it| it.configuration.single_owner().is_none());
         present.max(self.version_before(match pressure {
             Pressure::None => return present,
             Pressure::Low => LAG_MILLIS,

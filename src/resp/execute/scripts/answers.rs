@@ -102,7 +102,7 @@ impl Answers {
                     return;
                 }
                 let reply = requests
-                    .next_turn()
+                    .with_new_deadline()
                     .ask_cluster(asked.0, question.clone())
                     .await;
                 let next = next_cursor(&reply);

@@ -66,11 +66,11 @@ impl Requests {
         };
         let mut repeats = 0;
         loop {
-            let turn = self.next_turn();
+            let renewed = self.with_new_deadline();
             let request = Request {
                 key: read.key.clone(),
                 command: command.clone(),
-                options: RequestOptions::quorum(turn.arrived, turn.deadline(Op::Update)?),
+                options: RequestOptions::quorum(renewed.arrived, renewed.deadline(Op::Update)?),
                 trace: None,
             };
             match guard.coordinator.execute(request).await.result {

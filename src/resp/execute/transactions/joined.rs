@@ -30,7 +30,7 @@ impl Route {
             && self.tracked.is_none()
             && self.absent_watches.is_empty()
             && coordinator.supports_proposals()
-            && !coordinator.is_only_owner(key)
+            && !coordinator.is_single_owner(key)
     }
 }
 

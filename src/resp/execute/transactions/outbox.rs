@@ -239,6 +239,6 @@ impl Requests {
 /// Forwards jobs that have the same sequencer.
 async fn send_together(jobs: Vec<Job>) {
     let traced = jobs.iter().find(|it| it.requests.trace.is_some());
-    let requests = traced.unwrap_or(&jobs[0]).requests.next_turn();
+    let requests = traced.unwrap_or(&jobs[0]).requests.with_new_deadline();
     requests.send(jobs).await;
 }

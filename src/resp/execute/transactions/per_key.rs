@@ -150,8 +150,8 @@ impl Requests {
         (key, change): &(Key, Arc<ConditionalChange>),
         leases: &Leases<'_>,
     ) -> Result<bool, ApiError> {
-        let turn = self.next_turn();
-        let options = RequestOptions::quorum(turn.arrived, turn.deadline(Op::Update)?);
+        let renewed = self.with_new_deadline();
+        let options = RequestOptions::quorum(renewed.arrived, renewed.deadline(Op::Update)?);
         let done = leases.update(key, Arc::clone(change) as _, options).await?;
         if let Some(tracked) = &self.route.tracked {
             tracked.note_written(key, &done);

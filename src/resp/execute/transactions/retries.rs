@@ -48,7 +48,7 @@ impl Requests {
         let mut unknown_scripts = Vec::new();
         for (place, item) in transaction.items.iter().enumerate() {
             if let Item::Script(script) = item
-                && let Err(reply) = self.next_turn().find_script(script).await
+                && let Err(reply) = self.with_new_deadline().find_script(script).await
             {
                 unknown_scripts.push((place, reply));
             }
@@ -214,7 +214,7 @@ impl Requests {
                 }
             }
         };
-        self.next_turn().execute(op, work).await?;
+        self.with_new_deadline().execute(op, work).await?;
         outcome
     }
 }

@@ -29,9 +29,9 @@ use crate::{
 const PRELOADED_KEYS_MAX: usize = 64;
 
 /// The reply to a transaction, and what its node publishes after the commit.
-pub(super) struct Results {
-    pub(super) reply: Reply,
-    pub(super) messages: Vec<ChannelCommand>,
+pub(in crate::resp::execute) struct Results {
+    pub(in crate::resp::execute) reply: Reply,
+    pub(in crate::resp::execute) messages: Vec<ChannelCommand>,
     pub(super) events: Vec<(Key, Event)>,
 }
 
@@ -78,7 +78,7 @@ impl Route {
     }
 
     /// The state for the first run of transactions. Their declared keys are missing.
-    pub(super) fn begin_state<'a>(
+    pub(in crate::resp::execute) fn begin_state<'a>(
         &self,
         first: &Transaction,
         all: impl Iterator<Item = &'a Transaction>,
@@ -123,7 +123,7 @@ impl Item {
 }
 
 /// Runs a transaction. The results are valid only if nothing is missing afterwards, and if the run was not long.
-pub(super) fn run(
+pub(in crate::resp::execute) fn run(
     transaction: &Transaction,
     unknown_scripts: &[(usize, Reply)],
     limit: &mut ReplyLimit,
@@ -183,7 +183,7 @@ pub(super) fn run(
 }
 
 /// Checks the limits that apply to all transactions of a run together.
-pub(super) fn check_limits(state: &TransactionState) -> Result<(), Fault> {
+pub(in crate::resp::execute) fn check_limits(state: &TransactionState) -> Result<(), Fault> {
     if state.workspace.is_too_large() {
         Err(state.workspace.size_fault())
     } else if state.work.is_exceeded() {

@@ -173,7 +173,7 @@ impl Configuration {
     }
 
     /// The owner, if there is only one.
-    pub fn sole_owner(&self) -> Option<NodeId> {
+    pub fn single_owner(&self) -> Option<NodeId> {
         match self.owners() {
             [owner] => Some(owner.node_id),
             _ => None,

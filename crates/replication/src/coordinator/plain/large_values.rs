@@ -79,7 +79,7 @@ impl Coordinator {
         new: &Record,
     ) -> Option<Arc<Substitute>> {
         let (old, value) = (base.value()?, new.value()?);
-        if placement.configuration.sole_owner() == Some(self.own) {
+        if placement.configuration.single_owner() == Some(self.own) {
             return None;
         }
         if let Some(changes) = delta_between(old, value).filter(|_| self.supports_proposals()) {

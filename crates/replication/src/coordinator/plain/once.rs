@@ -75,7 +75,7 @@ impl Coordinator {
     /// write, so it may restamp it.
     pub(super) fn writes_once(&self, options: RequestOptions) -> bool {
         self.policy.replication_factor > 1
-            && !self.map.snapshot.serves_all_alone()
+            && !self.map.snapshot.is_single_owner_of_all()
             && self.is_at_most_once(options)
     }
 

@@ -187,7 +187,7 @@ impl Coordinator {
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         let projection = plan.projection;
-        if let Some(local) = self.local_slot(key, recorder)
+        if let Some(local) = self.single_owner_slot(key, recorder)
             && let Some(mut done) = self.read_at(local, key, projection, options)
         {
             if options.detail == Detail::WithTransactions {

@@ -134,7 +134,7 @@ impl Coordinator {
         mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
-        if let Some(local) = self.local_slot(key, recorder)
+        if let Some(local) = self.single_owner_slot(key, recorder)
             && self.staging.large_tree(&record).is_none()
             && let Some(done) = self.set_at(local, key, record.clone(), options)
         {
@@ -371,7 +371,9 @@ impl Coordinator {
                 _logged = Box::pin(self.log_ahead(attempt, tree)).await;
             }
         }
-        if let Some(tally) = self.write_attempt_locally(attempt, (requirement, on_newer), record) {
+        if let Some(tally) =
+            self.attempt_write_as_single_owner(attempt, (requirement, on_newer), record)
+        {
             return Ok(AttemptResult::of(&tally, Some(tally.outcome())));
         }
         let handle = self.begin_write(attempt, (requirement, on_newer), record)?;

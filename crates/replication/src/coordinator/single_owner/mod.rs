@@ -85,7 +85,7 @@ impl Drop for SingleOwner<'_> {
 
 /// A slot with this node as its only owner, and the time of the request.
 #[derive(Clone, Copy)]
-pub(super) struct LocalSlot {
+pub(super) struct SingleOwnerSlot {
     slot: Slot,
     configuration: SlotConfiguration,
     now: Now,
@@ -101,7 +101,7 @@ impl SingleOwner<'_> {
             now,
             ..
         } = self;
-        let local = || coordinator.local_slot_at(key, || *now);
+        let local = || coordinator.single_owner_slot_at(key, || *now);
         let done = match command {
             Command::Get => {
                 let done = coordinator.read_at(local()?, key, PROMPT_RECORD, *options)?;
@@ -265,7 +265,7 @@ impl SingleOwner<'_> {
     /// Whether this node is the only owner of a key, and has no fence for it.
     #[inline]
     pub(super) fn owns(&self, key: &Key) -> bool {
-        self.owns_all || self.coordinator.is_only_owner(key) && !self.coordinator.fences.has(key)
+        self.owns_all || self.coordinator.is_single_owner(key) && !self.coordinator.fences.has(key)
     }
 
     /// The time since this `SingleOwner` was created.
@@ -292,7 +292,7 @@ impl Coordinator {
     /// first request, has other owners, or if the deadline has passed.
     pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
         let slots = &self.map.snapshot;
-        if !slots.serves_all_alone() && !self.is_only_owner(first) {
+        if !slots.is_single_owner_of_all() && !self.is_single_owner(first) {
             return None;
         }
         let (now, changes_blocked) = (self.clock.now(), slots.block_changes());
@@ -300,7 +300,7 @@ impl Coordinator {
             coordinator: self,
             options,
             now,
-            owns_all: slots.serves_all_alone() && self.fences.len() == 0,
+            owns_all: slots.is_single_owner_of_all() && self.fences.len() == 0,
             local_reads: None,
             hits: Cell::new(0),
             misses: Cell::new(0),
@@ -335,7 +335,7 @@ impl Coordinator {
     /// Stores a client's record. Returns `None` if the write needs the general path.
     pub(super) fn set_at(
         &self,
-        local: LocalSlot,
+        local: SingleOwnerSlot,
         key: &Key,
         record: Record,
         options: RequestOptions,
@@ -357,7 +357,7 @@ impl Coordinator {
     /// Reads a key. Returns `None` if the read needs the general path.
     pub(super) fn read_at(
         &self,
-        local: LocalSlot,
+        local: SingleOwnerSlot,
         key: &Key,
         projection: Projection,
         options: RequestOptions,
@@ -395,12 +395,12 @@ impl Coordinator {
 
     /// Executes the prepare round of an update, in which owners promise to store nothing below a version. Returns
     /// `None` if it needs an exchange.
-    pub(super) fn prepare_locally(
+    pub(super) fn prepare_as_single_owner(
         &self,
         attempt: Attempt<'_>,
         requirement: QuorumRequirement,
     ) -> Option<ReadTally> {
-        let local = self.local_slot_of(attempt)?;
+        let local = self.single_owner_slot_of(attempt)?;
         let read = (Projection::Record, attempt.ballot.copied(), attempt.lease);
         let reply = self.lookup_at(local, attempt.key, read, attempt.options)?;
         let mut tally = ReadTally::new(requirement);
@@ -410,13 +410,13 @@ impl Coordinator {
     }
 
     /// Executes one attempt to store a record. Returns `None` if it needs an exchange.
-    pub(super) fn write_attempt_locally(
+    pub(super) fn attempt_write_as_single_owner(
         &self,
         attempt: Attempt<'_>,
         (requirement, on_newer): (QuorumRequirement, OnNewer),
         record: &Record,
     ) -> Option<WriteTally> {
-        let local = self.local_slot_of(attempt)?;
+        let local = self.single_owner_slot_of(attempt)?;
         let write = (record.clone(), on_newer.origin());
         let reply = self.write_at(local, attempt.key, write, attempt.options)?;
         let mut tally = WriteTally::new(requirement, on_newer);
@@ -426,18 +426,26 @@ impl Coordinator {
 
     /// The slot of a key that only this node owns. Returns `None` if the key has other owners, or if the request is
     /// sampled or explained.
-    pub(super) fn local_slot(&self, key: &Key, recorder: &Recorder<'_>) -> Option<LocalSlot> {
+    pub(super) fn single_owner_slot(
+        &self,
+        key: &Key,
+        recorder: &Recorder<'_>,
+    ) -> Option<SingleOwnerSlot> {
         if recorder.is_on() {
             return None;
         }
-        self.local_slot_at(key, || self.clock.now())
+        self.single_owner_slot_at(key, || self.clock.now())
     }
 
     /// The slot of a key that only this node owns. Returns `None` if the key has other owners or a fence, and then
     /// does not read the clocks.
-    fn local_slot_at(&self, key: &Key, now: impl FnOnce() -> Now) -> Option<LocalSlot> {
-        let (slot, configuration) = self.map.snapshot.of_sole_owner(key, self.own)?;
-        (!self.fences.has(key)).then(|| LocalSlot {
+    fn single_owner_slot_at(
+        &self,
+        key: &Key,
+        now: impl FnOnce() -> Now,
+    ) -> Option<SingleOwnerSlot> {
+        let (slot, configuration) = self.map.snapshot.of_single_owner(key, self.own)?;
+        (!self.fences.has(key)).then(|| SingleOwnerSlot {
             slot,
             configuration,
             now: now(),
@@ -446,16 +454,16 @@ impl Coordinator {
 
     /// The slot of an attempt, if only this node owns it. Returns `None` if the slot has other owners, or if the
     /// request is sampled or explained.
-    fn local_slot_of(&self, attempt: Attempt<'_>) -> Option<LocalSlot> {
+    fn single_owner_slot_of(&self, attempt: Attempt<'_>) -> Option<SingleOwnerSlot> {
         let Attempt {
             placement,
             recorder,
             ..
         } = attempt;
-        let is_sole_owner = placement.configuration.sole_owner() == Some(self.own);
+        let is_single_owner = placement.configuration.single_owner() == Some(self.own);
         let has_receipts =
             attempt.receipts.is_some() || attempt.ballot.is_some_and(|it| it.is_ballot());
-        (is_sole_owner && !has_receipts && !recorder.is_on()).then(|| LocalSlot {
+        (is_single_owner && !has_receipts && !recorder.is_on()).then(|| SingleOwnerSlot {
             slot: placement.slot,
             configuration: placement.configuration.id(),
             now: self.clock.now(),
@@ -464,7 +472,7 @@ impl Coordinator {
 
     fn lookup_at(
         &self,
-        local: LocalSlot,
+        local: SingleOwnerSlot,
         key: &Key,
         (projection, ballot, lease): (Projection, Option<Version>, Option<&Lease>),
         options: RequestOptions,
@@ -480,13 +488,13 @@ impl Coordinator {
             function: None,
             lease: lease.copied().map(Box::new),
         };
-        self.execute_locally(local, options, kind)
+        self.execute_as_single_owner(local, options, kind)
             .map(OperationReply::into_read)
     }
 
     fn write_at(
         &self,
-        local: LocalSlot,
+        local: SingleOwnerSlot,
         key: &Key,
         (record, origin): (Record, Origin),
         options: RequestOptions,
@@ -499,16 +507,17 @@ impl Coordinator {
             receipts: None,
             base: None,
         };
-        self.execute_locally(local, options, kind).map(to_write)
+        self.execute_as_single_owner(local, options, kind)
+            .map(to_write)
     }
 
-    fn execute_locally(
+    fn execute_as_single_owner(
         &self,
-        local: LocalSlot,
+        local: SingleOwnerSlot,
         options: RequestOptions,
         kind: Kind,
     ) -> Option<OperationReply> {
-        let LocalSlot {
+        let SingleOwnerSlot {
             slot,
             configuration,
             now,

@@ -15,8 +15,8 @@ use crate::{
 
 impl Coordinator {
     #[must_use]
-    pub fn is_only_owner(&self, key: &Key) -> bool {
-        self.map.snapshot.of_sole_owner(key, self.own).is_some()
+    pub fn is_single_owner(&self, key: &Key) -> bool {
+        self.map.snapshot.of_single_owner(key, self.own).is_some()
     }
 }
 

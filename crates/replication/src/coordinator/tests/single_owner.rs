@@ -5,9 +5,9 @@ use super::*;
 use crate::update::{Change, Condition, NewValue};
 
 /// Appends a letter, and returns the previous length. `None` if the update needs the general path.
-fn append_letter(inline: &SingleOwner<'_>) -> Option<usize> {
+fn append_letter(owner: &SingleOwner<'_>) -> Option<usize> {
     let mut length = 0;
-    inline.update(&key(), &mut |input| {
+    owner.update(&key(), &mut |input| {
         let before = input
             .value
             .and_then(Value::flat)
@@ -41,7 +41,7 @@ impl TestCluster {
 }
 
 #[tokio::test]
-async fn reads_and_sets_run_inline_and_other_commands_are_declined() {
+async fn a_single_owner_executes_reads_and_sets_and_declines_other_commands() {
     let update = Command::Update {
         what: Box::new((Condition::Always, Change::Add(1))),
         ttl: Ttl::Default,
@@ -51,11 +51,11 @@ async fn reads_and_sets_run_inline_and_other_commands_are_declined() {
         detail: Detail::ResultOnly,
         ..world.options(100)
     };
-    let inline = world
+    let owner = world
         .coordinator
         .single_owner(&key(), options)
         .expect("the only owner");
-    let found = |command: Command| Some(inline.execute(&key(), &command)?.found);
+    let found = |command: Command| Some(owner.execute(&key(), &command)?.found);
     let steps = [
         (Command::Get, Some(false)),
         (set_to("one"), Some(false)),
@@ -68,7 +68,7 @@ async fn reads_and_sets_run_inline_and_other_commands_are_declined() {
     for (step, (command, expected)) in steps.into_iter().enumerate() {
         assert_eq!(found(command), expected, "step {step}");
     }
-    drop(inline);
+    drop(owner);
     let hit = world.get().await.expect("it is read").hit;
     assert_eq!(hit.map(|hit| hit.value), Some(text("two")));
     let shared = TestCluster::new();
@@ -84,9 +84,9 @@ async fn concurrent_updates_are_executed_one_after_the_other() {
         ..world.options(60_000)
     };
     let update_often = || {
-        let inline = world.coordinator.single_owner(&key(), options);
-        let inline = inline.expect("the only owner");
-        let lengths = (0..COUNT).filter_map(|_| append_letter(&inline));
+        let owner = world.coordinator.single_owner(&key(), options);
+        let owner = owner.expect("the only owner");
+        let lengths = (0..COUNT).filter_map(|_| append_letter(&owner));
         lengths.collect::<Vec<_>>()
     };
     let mut lengths = std::thread::scope(|scope| {
@@ -110,13 +110,13 @@ async fn updates_do_not_wait_for_a_new_snapshot() {
     };
     let snapshot = &world.coordinator.map.snapshot;
     std::thread::scope(|scope| {
-        let inline = world.coordinator.single_owner(&key(), options);
-        let inline = inline.expect("the only owner");
+        let owner = world.coordinator.single_owner(&key(), options);
+        let owner = owner.expect("the only owner");
         scope.spawn(|| snapshot.publish(SlotSnapshot::default(), |_| ()));
         while !snapshot.is_publishing() {
             std::thread::yield_now();
         }
-        assert!(append_letter(&inline).is_some());
+        assert!(append_letter(&owner).is_some());
     });
 }
 

@@ -52,7 +52,7 @@ impl Transaction<'_> {
     }
 
     /// Commits without rounds and intents, if this node is the only owner of all keys.
-    fn commit_locally(&mut self, keys: &[TransactionKey]) -> Result<(), NotCommitted> {
+    fn commit_as_single_owner(&mut self, keys: &[TransactionKey]) -> Result<(), NotCommitted> {
         let first = keys.first().ok_or(NotCommitted::NeedsRounds)?;
         let owner = self
             .coordinator
@@ -83,7 +83,7 @@ impl Transaction<'_> {
     }
 
     async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
-        match self.commit_locally(&keys) {
+        match self.commit_as_single_owner(&keys) {
             Ok(()) => return Ok(()),
             Err(NotCommitted::Conflict) => return Err(Setback::Conflict),
             Err(NotCommitted::OutOfMemory) => {

@@ -70,7 +70,7 @@ impl OwnCopies {
         let observed = Observed {
             version: copy.known.version(),
             has_value,
-            may_be_evicted: copy.may_be_evicted && !coordinator.is_only_owner(key),
+            may_be_evicted: copy.may_be_evicted && !coordinator.is_single_owner(key),
             mark_millis: copy.mark_millis(),
             copy: Some(Box::new(copy)),
             ..Observed::default()

@@ -103,7 +103,7 @@ impl Transaction<'_> {
         let read = match locking {
             Locking::None => Box::pin(self.read_unleased(key, *need)).await?,
             // A local commit needs no promise.
-            Locking::Promise if !coordinator.is_only_owner(key) => {
+            Locking::Promise if !coordinator.is_single_owner(key) => {
                 self.read_leased(key, *need, Round::Lock).await?
             }
             Locking::Lease | Locking::Promise => self.read_leased(key, *need, Round::Lease).await?,

@@ -520,7 +520,7 @@ impl Coordinator {
         requirement: QuorumRequirement,
         wanted: Projection,
     ) -> Result<PrepareResult, UpdateError> {
-        if let Some(tally) = self.prepare_locally(attempt, requirement) {
+        if let Some(tally) = self.prepare_as_single_owner(attempt, requirement) {
             return prepare_result(&tally, None, WakeReason::Actionable);
         }
         let mut tally = ReadTally::new(requirement);

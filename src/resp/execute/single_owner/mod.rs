@@ -1,14 +1,20 @@
-//! Executes commands synchronously if this node is the only owner of their keys. If a function of this module
-//! returns `None` instead of a reply, the command takes the asynchronous path.
+//! The *single-owner path* executes commands synchronously if this node is the only owner of their keys. If a function of this
+//! folder returns `None`, it has changed nothing, and the command takes the general path.
+//!
+//! - `values`: GET, MGET, MSET and INCR, directly on the store.
+//! - `transactions`: transactions and scripts.
 
-use std::{borrow::Cow, sync::Arc};
+mod transactions;
+mod values;
+
+use std::borrow::Cow;
 
 use bytes::BytesMut;
 
-use super::{Connection, Event, changes_of_one_key};
+use self::values::{add, write_values};
 use crate::{
     coordinator::Command,
-    frontend::InlineRequests,
+    frontend::SingleOwnerRequests,
     key::Key,
     resp::{
         commands::{
@@ -17,7 +23,6 @@ use crate::{
             entry::{Caller, Context, Entry},
         },
         execute::{
-            local::{add, write_values},
             many,
             requests::Route,
             step::Step,
@@ -29,7 +34,6 @@ use crate::{
         },
     },
     store::Value,
-    telemetry::Api,
     tree::Tree,
     update::NewValue,
 };
@@ -37,62 +41,9 @@ use crate::{
 /// Commands change a tree in place if they add at most this many bytes, because they hold the lock of its shard.
 const EDIT_BYTES_MAX: usize = 256 * 1024;
 
-impl Connection {
-    /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
-    /// command is in flight.
-    pub(super) fn execute_inline(&mut self) -> Option<Event> {
-        let step = &self.pending.front().filter(|it| it.span.is_none())?.step;
-        let first = &first_key(step)?;
-        let route = Arc::clone(&self.route);
-        let mut inline = route.guard.begin_inline(Api::Resp, self.arrived, first)?;
-        let mut replies = Vec::new();
-        while !self.out.is_full() {
-            let changed = changes_of_one_key(&self.pending)
-                .map(|(key, caller, calls)| change(&mut inline, key, caller, &calls, &mut replies));
-            if let Some(changed) = changed {
-                changed?;
-                let mut event = None;
-                for reply in replies.drain(..) {
-                    let (protocol, reply) =
-                        (self.pending.pop_front()?.protocol, route.counted(reply));
-                    match event {
-                        None => event = self.push_reply(protocol, reply),
-                        Some(_) => self.window.push_finished(protocol, reply),
-                    }
-                }
-                if event.is_some() {
-                    return event;
-                }
-                continue;
-            }
-            let next = self.pending.front_mut().filter(|it| it.span.is_none())?;
-            if write_reply(
-                &mut inline,
-                &route,
-                (&next.step, next.protocol),
-                self.out.buffer(),
-            )
-            .is_some()
-            {
-                self.pending.pop_front();
-                self.failures = 0;
-                self.note_reply();
-                continue;
-            }
-            let reply = execute(&mut inline, &route, &mut next.step)?;
-            let protocol = next.protocol;
-            self.pending.pop_front();
-            if let Some(event) = self.push_reply(protocol, reply) {
-                return Some(event);
-            }
-        }
-        None
-    }
-}
-
 /// The first key of any command on keys.
 #[inline]
-pub(super) fn first_key(step: &Step) -> Option<Cow<'_, Key>> {
+pub(in crate::resp) fn first_key(step: &Step) -> Option<Cow<'_, Key>> {
     let (database, name) = match step {
         Step::Each(database, Keys::Set(pairs), _) => (database, &pairs.first()?.0),
         Step::Each(database, Keys::Get(names) | Keys::Delete(names) | Keys::Exist(names), _) => {
@@ -105,18 +56,18 @@ pub(super) fn first_key(step: &Step) -> Option<Cow<'_, Key>> {
 
 /// Executes GET or MGET, and appends the reply to `out`.
 #[inline]
-pub(super) fn write_reply(
-    inline: &mut InlineRequests<'_>,
+pub(in crate::resp) fn write_reply(
+    requests: &mut SingleOwnerRequests<'_>,
     route: &Route,
     (step, protocol): (&Step, Protocol),
     out: &mut BytesMut,
 ) -> Option<()> {
     match step {
-        Step::Plain(key, Command::Get, _) => inline.get(1, |owner| {
+        Step::Plain(key, Command::Get, _) => requests.get(1, |owner| {
             write_values(owner, std::slice::from_ref(key), protocol, out)
         }),
-        Step::Each(database, Keys::Get(names), _) => inline.get(names.len(), |owner| {
-            route.get_many_locally(owner, (*database, names), protocol, out)
+        Step::Each(database, Keys::Get(names), _) => requests.get(names.len(), |owner| {
+            route.get_many_as_single_owner(owner, (*database, names), protocol, out)
         }),
         _ => None,
     }
@@ -124,27 +75,35 @@ pub(super) fn write_reply(
 
 /// Executes a plain command such as GET or SET, or another command that only reads one key.
 #[inline]
-fn execute(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step) -> Option<Reply> {
+pub(in crate::resp) fn execute(
+    requests: &mut SingleOwnerRequests<'_>,
+    route: &Route,
+    step: &mut Step,
+) -> Option<Reply> {
     match step {
         Step::Plain(key, command, form) => {
-            let done = inline.execute(key, command)?;
+            let done = requests.execute(key, command)?;
             Some(route.reserve(form.reply(done), key))
         }
         Step::Call(key, call, caller) if !call.is_write && !call.is_backup() => {
-            let done = inline.execute(key, &Command::Get)?;
+            let done = requests.execute(key, &Command::Get)?;
             Some(route.counted(call.apply_to_one(&mut route.entry(done.hit, *caller))))
         }
-        _ => execute_rare(inline, route, step),
+        _ => execute_rare(requests, route, step),
     }
 }
 
 /// Executes DEL, a script, or a command on several keys.
 #[inline(never)]
-fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step) -> Option<Reply> {
+fn execute_rare(
+    requests: &mut SingleOwnerRequests<'_>,
+    route: &Route,
+    step: &mut Step,
+) -> Option<Reply> {
     match step {
         Step::Delete(key) => {
             let mut found = false;
-            inline.update(key, &mut |input| {
+            requests.update(key, &mut |input| {
                 found = input.value.is_some();
                 found.then_some(NewValue {
                     value: None,
@@ -153,10 +112,10 @@ fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step)
             })?;
             Some(Reply::flag(found))
         }
-        _ if inline.is_slow() => None,
+        _ if requests.is_slow() => None,
         Step::Script(script, caller) => {
             if let Some((key, call)) = script.known_call() {
-                return execute_script(inline, route, (key, call), *caller);
+                return execute_script(requests, route, (key, call), *caller);
             }
             let caller = *caller;
             let Step::Script(script, _) = std::mem::replace(step, Step::Answer(Reply::Null)) else {
@@ -166,24 +125,25 @@ fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step)
                 is_exec: false,
                 ..Transaction::of_items(vec![Item::Script(script)], caller)
             };
-            let reply = inline.transact(|owner| route.transact_inline(owner, &transaction));
+            let reply =
+                requests.transact(|owner| route.transact_as_single_owner(owner, &transaction));
             if let Some(Item::Script(script)) = transaction.items.pop() {
                 *step = Step::Script(script, caller);
             }
             reply
         }
         Step::Transaction(transaction) => {
-            inline.transact(|owner| route.transact_inline(owner, transaction))
+            requests.transact(|owner| route.transact_as_single_owner(owner, transaction))
         }
         Step::Each(database, keys @ (Keys::Set(_) | Keys::Delete(_)), caller) => {
             if let Keys::Set(pairs) = keys
-                && let Some(()) =
-                    inline.transact(|owner| route.set_many_locally(owner, *database, pairs))
+                && let Some(()) = requests
+                    .transact(|owner| route.set_many_as_single_owner(owner, *database, pairs))
             {
                 return Some(OK);
             }
             let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
-            match inline.transact(|owner| route.transact_inline(owner, &transaction))? {
+            match requests.transact(|owner| route.transact_as_single_owner(owner, &transaction))? {
                 Reply::Array(replies) => Some(many::reply_of(keys, replies)),
                 reply => Some(reply),
             }
@@ -194,17 +154,17 @@ fn execute_rare(inline: &mut InlineRequests<'_>, route: &Route, step: &mut Step)
 
 /// Executes a script that declares one key.
 fn execute_script(
-    inline: &mut InlineRequests<'_>,
+    requests: &mut SingleOwnerRequests<'_>,
     route: &Route,
     (key, call): (&Key, Call),
     caller: Caller,
 ) -> Option<Reply> {
     let reply = if call.is_write {
         let mut replies = Vec::new();
-        change(inline, key, caller, &std::iter::once(&call), &mut replies)?;
+        change(requests, key, caller, &std::iter::once(&call), &mut replies)?;
         replies.pop()?
     } else {
-        execute(inline, route, &mut Step::Call(key.clone(), call, caller))?
+        execute(requests, route, &mut Step::Call(key.clone(), call, caller))?
     };
     if Fault::MoreKeys.is_in(&reply) {
         return None;
@@ -214,8 +174,8 @@ fn execute_script(
 
 /// Executes commands on one key as one atomic update, and stores their replies in `replies`. If the replies become too
 /// large, the last commands are not executed.
-fn change<'a>(
-    inline: &mut InlineRequests<'_>,
+pub(in crate::resp) fn change<'a>(
+    requests: &mut SingleOwnerRequests<'_>,
     key: &Key,
     caller: Caller,
     calls: &(impl Iterator<Item = &'a Call> + Clone),
@@ -224,7 +184,7 @@ fn change<'a>(
     let mut increments = calls.clone().map(Call::increment);
     if let Some(Some(increment)) = increments.next()
         && increments.next().is_none()
-        && let Some(sum) = inline.transact(|owner| add(owner, key, increment))
+        && let Some(sum) = requests.transact(|owner| add(owner, key, increment))
     {
         replies.push(Reply::Integer(sum));
         return Some(());
@@ -233,7 +193,7 @@ fn change<'a>(
         .clone()
         .try_fold(0, |sum, call| Some(sum + call.growth_bytes()?));
     if let Some(growth) = growth.filter(|it| *it <= EDIT_BYTES_MAX) {
-        let limits = inline.value_limits();
+        let limits = requests.value_limits();
         let mut change = |tree: Tree, expires_at, now_millis| {
             let (kind, context) = (
                 tree.kind(),
@@ -251,11 +211,11 @@ fn change<'a>(
                 Some(Value::Flat { .. }) | None => Tree::new(kind),
             }
         };
-        if inline.edit(key, growth, &mut change).is_some() {
+        if requests.edit(key, growth, &mut change).is_some() {
             return Some(());
         }
     }
-    inline.update(key, &mut |input| {
+    requests.update(key, &mut |input| {
         replies.clear();
         let (mut entry, mut limit) = (Entry::of_input(input, caller), ReplyLimit::PIPELINE);
         for call in calls.clone() {

@@ -1,7 +1,7 @@
-//! Executes consecutive requests of one connection *inline*, if this node is the only owner of their keys. They complete
-//! without waiting, and share one admission permit and one measurement of their duration.
+//! Executes consecutive requests of one connection synchronously, if this node is the only owner of their keys. They
+//! share one admission permit and one measurement of their duration.
 //!
-//! Some requests take the *full path* instead, on which [`RequestGuard::execute`] executes each one separately. These
+//! Some requests take the *general path* instead, on which [`RequestGuard::execute`] executes each one separately. These
 //! are requests that are invalid, not admitted as a group, sampled for tracing, or logged at level debug.
 
 use std::time::Duration;
@@ -18,14 +18,14 @@ use crate::{
     update::{Compute, ValueLimits},
 };
 
-/// The operations that can be executed inline.
+/// The operations that a single owner can execute synchronously.
 const OPS: [Op; 4] = [Op::Get, Op::Set, Op::Exists, Op::Update];
 
-/// Time limit for a series of inline requests of one connection. After it, the next Lua script takes the full path, so
+/// Time limit for a series of requests of one connection. After it, the next Lua script takes the general path, so
 /// that the thread can serve other connections.
-const INLINE_MAX: Duration = Duration::from_millis(1);
+const SERIES_MAX: Duration = Duration::from_millis(1);
 
-pub(crate) struct InlineRequests<'a> {
+pub(crate) struct SingleOwnerRequests<'a> {
     guard: &'a RequestGuard,
     api: Api,
     arrived: Monotonic,
@@ -35,17 +35,17 @@ pub(crate) struct InlineRequests<'a> {
 }
 
 impl RequestGuard {
-    /// Starts inline execution for requests that arrived at `arrived`. `first` is the key of the first request.
+    /// Starts a series of requests that arrived at `arrived`. `first` is the key of the first request.
     ///
-    /// Returns `None` if the requests must take the full path: the key has other owners, the node is shedding requests,
+    /// Returns `None` if the requests must take the general path: the key has other owners, the node is shedding requests,
     /// its disk is behind, writes have keyspace events, or the log level is debug, where each request is logged. The caller
     /// must write the write-ahead log before it sends the replies.
-    pub(crate) fn begin_inline(
+    pub(crate) fn begin_single_owner(
         &self,
         api: Api,
         arrived: Monotonic,
         first: &Key,
-    ) -> Option<InlineRequests<'_>> {
+    ) -> Option<SingleOwnerRequests<'_>> {
         if tracing::enabled!(tracing::Level::DEBUG) || self.has_events() {
             return None;
         }
@@ -54,13 +54,13 @@ impl RequestGuard {
         })
     }
 
-    /// Like [`Self::begin_inline`], for local reads. Returns `None` if `first` needs a quorum read.
+    /// Like [`Self::begin_single_owner`], for local reads. Returns `None` if `first` needs a quorum read.
     pub(crate) fn begin_local_reads(
         &self,
         api: Api,
         arrived: Monotonic,
         first: &Key,
-    ) -> Option<InlineRequests<'_>> {
+    ) -> Option<SingleOwnerRequests<'_>> {
         self.begin(api, arrived, |options| {
             self.coordinator.local_reader(first, options)
         })
@@ -72,14 +72,14 @@ impl RequestGuard {
         api: Api,
         arrived: Monotonic,
         single_owner: impl FnOnce(RequestOptions) -> Option<SingleOwner<'a>>,
-    ) -> Option<InlineRequests<'a>> {
+    ) -> Option<SingleOwnerRequests<'a>> {
         if self.wal.is_behind() {
             return None;
         }
         let single_owner = single_owner(self.default_options(arrived).ok()?)?;
         let permit = self.admit(Requests::Group { places: 1 }).ok()?;
         self.metrics.requests_in_flight.get(api).inc();
-        Some(InlineRequests {
+        Some(SingleOwnerRequests {
             guard: self,
             api,
             arrived,
@@ -89,15 +89,15 @@ impl RequestGuard {
         })
     }
 
-    /// Whether a value may be set on a fast path. The full path reports errors, and takes its time for a tree.
+    /// Whether a value may be set on a fast path. The general path reports errors, and takes its time for a tree.
     pub(crate) fn is_small(&self, value: &Value) -> bool {
         value.tree().is_none() && value.size() <= self.limits.smallest_value_limit()
     }
 }
 
-/// Each method executes the next request. If it returns `None`, it has done nothing, and the request must take the full
+/// Each method executes the next request. If it returns `None`, it has done nothing, and the request must take the general
 /// path.
-impl InlineRequests<'_> {
+impl SingleOwnerRequests<'_> {
     pub(crate) fn execute(&mut self, key: &Key, command: &Command) -> Option<CommandResult> {
         if matches!(command, Command::Set { value, .. } if !self.guard.is_small(value)) {
             return None;
@@ -155,14 +155,14 @@ impl InlineRequests<'_> {
         Some(done)
     }
 
-    /// Whether the requests have taken longer than `INLINE_MAX`. The next script then takes the full path, so that the
+    /// Whether the requests have taken longer than `SERIES_MAX`. The next script then takes the general path, so that the
     /// thread can serve other connections.
     pub(crate) fn is_slow(&self) -> bool {
-        self.single_owner.taken() > INLINE_MAX
+        self.single_owner.taken() > SERIES_MAX
     }
 }
 
-impl Drop for InlineRequests<'_> {
+impl Drop for SingleOwnerRequests<'_> {
     fn drop(&mut self) {
         let (guard, api) = (self.guard, self.api);
         guard.metrics.requests_in_flight.get(api).dec();

@@ -1,10 +1,8 @@
-//! GET, MGET, MSET and INCR of keys that only this node owns. If a function returns `None`, it has changed nothing, and the
-//! command takes the next more general path.
+//! GET, MGET, MSET and INCR, directly on the store.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
 
-use super::requests::{Route, key_of};
 use crate::{
     collections::may_be_collection,
     coordinator::SingleOwner,
@@ -12,6 +10,7 @@ use crate::{
     key::{Database, Key},
     resp::{
         commands::entry::value_of,
+        execute::requests::{Route, key_of},
         wire::{
             numbers::{integer, integer_text},
             reply::{Protocol, Reply, write_bytes, write_length},
@@ -28,7 +27,7 @@ const REPLY_BYTES_MAX: usize = 64 * 1024;
 
 /// Appends the values of keys to `out`, directly from the store.
 #[inline]
-pub(in crate::resp) fn write_values(
+pub(super) fn write_values(
     owner: &SingleOwner<'_>,
     keys: &[Key],
     protocol: Protocol,
@@ -57,7 +56,7 @@ pub(in crate::resp) fn write_values(
 
 /// Adds to a counter whose number of digits stays the same. Returns the sum.
 #[inline]
-pub(in crate::resp) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<i64> {
+pub(super) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<i64> {
     let mut sum = 0;
     owner.rewrite(key, |present| {
         sum = integer(present).ok()?.checked_add(increment)?;
@@ -68,7 +67,7 @@ pub(in crate::resp) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -
 
 impl Route {
     /// Executes MGET, and appends its reply to `out`.
-    pub(in crate::resp) fn get_many_locally(
+    pub(in crate::resp) fn get_many_as_single_owner(
         &self,
         owner: &SingleOwner<'_>,
         (database, names): (Database, &[Bytes]),
@@ -92,7 +91,7 @@ impl Route {
     }
 
     /// Executes MSET.
-    pub(in crate::resp) fn set_many_locally(
+    pub(in crate::resp) fn set_many_as_single_owner(
         &self,
         owner: &SingleOwner<'_>,
         database: Database,

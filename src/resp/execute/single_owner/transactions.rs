@@ -1,12 +1,18 @@
 //! Executes a transaction synchronously if this node is the only owner of its keys.
 
-use super::{
-    Item, Transaction,
-    run::{check_limits, run},
-};
 use crate::{
     coordinator::{SingleOwner, transaction::Need},
-    resp::{commands::call::ReplyLimit, execute::requests::Route, wire::reply::Reply},
+    resp::{
+        commands::call::ReplyLimit,
+        execute::{
+            requests::Route,
+            transactions::{
+                Item, Transaction,
+                run::{check_limits, run},
+            },
+        },
+        wire::reply::Reply,
+    },
 };
 
 /// Limits for the runs and the keys. A larger transaction would hold up the other connections of the thread.
@@ -16,7 +22,7 @@ const KEYS_MAX: usize = 1024;
 impl Route {
     /// Returns `None` without changing anything if the transaction needs the general path: it has keys of other owners,
     /// questions, messages or watched keys to check, it is long or fails, or another thread has changed one of its keys.
-    pub(in crate::resp) fn transact_inline(
+    pub(in crate::resp) fn transact_as_single_owner(
         &self,
         owner: &SingleOwner<'_>,
         transaction: &Transaction,
