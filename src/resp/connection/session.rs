@@ -42,6 +42,7 @@ use crate::{
             requests::{Form, isolation, key_of, refused, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
+            transaction_limits::{TRANSACTION_BYTES_MAX, WATCHED_MAX},
             transactions::{Item, Transaction, Watched},
         },
         push::tracking::Tracking,
@@ -54,12 +55,6 @@ use crate::{
     security::Denied,
     telemetry::Op,
 };
-
-/// Maximum size of the commands of a transaction that are queued before EXEC, in bytes.
-const TRANSACTION_BYTES_MAX: usize = 65 * 1024 * 1024;
-
-/// Maximum number of keys that a connection watches.
-const WATCHED_MAX: usize = 10_000;
 
 /// Commands between MULTI and EXEC.
 #[derive(Default)]

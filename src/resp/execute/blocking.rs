@@ -18,7 +18,7 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
     requests::Requests,
-    transactions::{CONCURRENT_REQUESTS, Item, Transaction},
+    transactions::{Item, Transaction},
 };
 use crate::{
     coordinator::transaction::Need,
@@ -32,6 +32,7 @@ use crate::{
             command::{Queueing, Source, StreamStarts},
             entry::Caller,
         },
+        execute::transaction_limits::CONCURRENT_REQUESTS,
         wire::{
             fault::Fault,
             reply::{Protocol, Reply},

@@ -11,7 +11,7 @@ use futures_util::future::join_all;
 
 use super::{
     requests::{Form, Requests, Route, checked, is_unavailable, is_unknown, key_of, refused},
-    transactions::{ATOMIC_KEYS_MAX, Item, Transaction},
+    transactions::{Item, Transaction},
 };
 use crate::{
     config::Isolation,
@@ -23,6 +23,7 @@ use crate::{
             command::Keys,
             entry::{Caller, value_of},
         },
+        execute::transaction_limits::ATOMIC_KEYS_MAX,
         wire::reply::{OK, Reply, RestOfValues},
     },
     telemetry::{Api, Op},

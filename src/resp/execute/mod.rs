@@ -7,6 +7,7 @@
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted. `turnaround`: how soon a client sends its next one.
+//!   `transaction_limits`: their limits.
 //! - `absent_watches`: watched keys that had no value. `own_flush`: keeps them across a flush of their connection.
 //!   `watch_checks`: reads them again.
 //! - `blocking`: BLPOP and its relatives.
@@ -30,6 +31,7 @@ pub(super) mod scripts;
 pub(super) mod single_owner;
 pub(super) mod step;
 pub(super) mod traced;
+pub(super) mod transaction_limits;
 pub(super) mod transactions;
 mod turnaround;
 mod watch_checks;

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::{absent_watches::State, requests::Requests, transactions::CONCURRENT_REQUESTS};
+use super::{absent_watches::State, requests::Requests};
 use crate::{
     coordinator::{Command, CommandResult},
     key::Key,
+    resp::execute::transaction_limits::CONCURRENT_REQUESTS,
     sync::lock,
 };
 

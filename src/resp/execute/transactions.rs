@@ -32,7 +32,6 @@ use std::{collections::HashMap, sync::Arc};
 
 use futures_util::future::join_all;
 
-pub(in crate::resp) use self::deletes::ATOMIC_KEYS_MAX;
 use super::{
     absent_watches::State,
     reply_order::ReplyPlace,
@@ -50,6 +49,7 @@ use crate::{
             command::{ChannelCommand, Question},
             entry::Caller,
         },
+        execute::transaction_limits::CONCURRENT_REQUESTS,
         push::pubsub,
         wire::{
             fault::Fault,
@@ -58,9 +58,6 @@ use crate::{
     },
     sync::lock,
 };
-
-/// Maximum number of requests that one transaction or WATCH has in progress at a time.
-pub(super) const CONCURRENT_REQUESTS: usize = 64;
 
 /// A watched key, with its newest version and whether it had a value when it was first watched. Clones share this
 /// state.

@@ -7,10 +7,11 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
-use super::{absent_watches::State, requests::Requests, transactions::CONCURRENT_REQUESTS};
+use super::{absent_watches::State, requests::Requests};
 use crate::{
     frontend::{ApiError, RequestGuard},
     key::Key,
+    resp::execute::transaction_limits::CONCURRENT_REQUESTS,
 };
 
 /// The pause before each background check.

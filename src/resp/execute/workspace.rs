@@ -3,16 +3,18 @@
 //! A command on a key that has not been read gets this node's own copy, if that is allowed. Otherwise it sees no value, and the
 //! workspace notes the key as *missing*. The result of such a run is discarded. It only finds the keys to read before the next run.
 
-use std::{collections::HashMap, ops::RangeInclusive};
+use std::collections::HashMap;
 
 use bytes::Bytes;
 use smallvec::SmallVec;
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    coordinator::Hit,
-    coordinator::transaction::{
-        Dependency, KeyChange, KeyRead, Need, Observed, OwnCopies, Setback, TransactionKey,
+    coordinator::{
+        Hit,
+        transaction::{
+            Dependency, KeyChange, KeyRead, Need, Observed, OwnCopies, Setback, TransactionKey,
+        },
     },
     event::Event,
     key::{Database, Key},
@@ -21,15 +23,13 @@ use crate::{
             call::{Call, WatchedState},
             entry::{Caller, Context, Entries, Entry},
         },
+        execute::transaction_limits::VALUE_BYTES_MAX,
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
     update::NewValue,
 };
 
-/// Bounds of the limit for the values that were read, plus all that commands have added to them, in bytes. Between them,
-/// the limit is `server.resp.max_value_size`.
-const VALUE_BYTES_MAX: RangeInclusive<usize> = 64 << 20..=128 << 20;
 /// Memory for a key or a question that a script uses without declaring it, in addition to its name, in bytes.
 pub(super) const UNDECLARED_BYTES: usize = 512;
 /// What each command adds to the seed. It is odd, and differs from the step of [`Entry::random`].

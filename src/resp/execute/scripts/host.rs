@@ -24,6 +24,7 @@ use crate::{
         execute::{
             about, pending_keys,
             requests::{key_of, refused},
+            transaction_limits::MESSAGE_BYTES_MAX,
             workspace::Workspace,
         },
         scripts::lua::Host,
@@ -38,8 +39,6 @@ use crate::{
     telemetry::Op,
 };
 
-/// Maximum size of the messages that the scripts of a transaction publish, in bytes.
-const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// A larger workspace is reserved as temporary memory.
 const LARGE_WORKSPACE_BYTES: usize = 1 << 20;
 

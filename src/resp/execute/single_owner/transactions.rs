@@ -6,6 +6,7 @@ use crate::{
         commands::call::ReplyLimit,
         execute::{
             requests::Route,
+            transaction_limits::{SINGLE_OWNER_KEYS_MAX, SINGLE_OWNER_RUNS_MAX},
             transactions::{
                 Item, Transaction,
                 run::{check_limits, run},
@@ -14,10 +15,6 @@ use crate::{
         wire::reply::Reply,
     },
 };
-
-/// Limits for the runs and the keys. A larger transaction would hold up the other connections of the thread.
-const RUNS_MAX: usize = 3;
-const KEYS_MAX: usize = 1024;
 
 impl Route {
     /// Returns `None` without changing anything if the transaction needs the general path: it has keys of other owners,
@@ -28,7 +25,7 @@ impl Route {
         transaction: &Transaction,
     ) -> Option<Reply> {
         let is_question = |item: &Item| matches!(item, Item::Ask(..));
-        if transaction.items.len() > KEYS_MAX
+        if transaction.items.len() > SINGLE_OWNER_KEYS_MAX
             || transaction.caller.has_events
             || transaction.needs_watch_check(&self.guard.coordinator)
             || transaction.items.iter().any(is_question)
@@ -37,9 +34,9 @@ impl Route {
             return None;
         }
         let mut state = self.begin_state(transaction, [transaction].into_iter());
-        for _ in 0..RUNS_MAX {
+        for _ in 0..SINGLE_OWNER_RUNS_MAX {
             let workspace = &mut state.workspace;
-            if workspace.len() > KEYS_MAX {
+            if workspace.len() > SINGLE_OWNER_KEYS_MAX {
                 return None;
             }
             let missing = workspace.take_missing();

@@ -3,11 +3,11 @@
 mod reads;
 mod tracking;
 
-use std::{collections::HashMap, sync::Arc, time::Duration};
+use std::{collections::HashMap, sync::Arc};
 
 use super::{
     deletes,
-    group::{Group, PartResults, SCHEDULED_KEYS_MAX},
+    group::{Group, PartResults},
     long_run,
     unfinished::Unfinished,
 };
@@ -19,22 +19,20 @@ use crate::{
     event::Event,
     key::Key,
     resp::{
-        execute::{requests::Requests, scripts::TransactionState},
+        execute::{
+            requests::Requests,
+            scripts::TransactionState,
+            transaction_limits::{
+                RESTARTS_MAX, RUNS_TIME, SCHEDULED_KEYS_MAX, SHORT_RUN_MAX, TIME_PER_ANSWER,
+                TIME_PER_KEY,
+            },
+        },
         push::tracking::TrackedRequest,
         wire::fault::Fault,
     },
     sync::lock,
     version::Version,
 };
-
-/// The time for the runs of an attempt. Each key and each reply that its scripts need adds to it.
-const RUNS_TIME: Duration = Duration::from_secs(10);
-const TIME_PER_KEY: Duration = Duration::from_millis(1);
-const TIME_PER_ANSWER: Duration = Duration::from_millis(10);
-/// A run of more commands, or on more keys, is long.
-const SHORT_RUN_MAX: usize = 2048;
-/// After this many runs with missing keys, a run is long, and waits for each further key. Its cost thus stays linear.
-const RESTARTS_MAX: u32 = 16;
 
 /// What the attempts of a group pass on to each other.
 #[derive(Default)]

@@ -11,14 +11,12 @@ use crate::{
         transaction::{Dependency, Rewritten, TransactionKey},
     },
     frontend::ApiError,
-    resp::execute::requests::Requests,
+    resp::execute::{requests::Requests, transaction_limits::ATOMIC_KEYS_MAX},
     telemetry::Op,
     update::{Change, Condition},
     workers::yield_to_ready_tasks,
 };
 
-/// Maximum number of keys in an atomic part of MSET or DEL, and that a script deletes atomically.
-pub(in crate::resp) const ATOMIC_KEYS_MAX: usize = 10_000;
 const CONCURRENT_DELETES: usize = 256;
 /// How often a failed delete is repeated, and the pause before that.
 const REPEATS_MAX: usize = 5;

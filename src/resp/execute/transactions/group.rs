@@ -14,15 +14,13 @@ use crate::{
     key::Key,
     resp::{
         commands::{call::ReplyLimit, entry::Life},
-        execute::scripts::TransactionState,
+        execute::{
+            scripts::TransactionState,
+            transaction_limits::{FORWARD_RESULTS_BYTES_MAX, SCHEDULED_KEYS_MAX},
+        },
         wire::fault::Fault,
     },
 };
-
-/// Only this many keys of a transaction decide for which others it waits.
-pub(super) const SCHEDULED_KEYS_MAX: usize = 256;
-/// The origin of a forward with larger results executes it itself.
-const FORWARD_RESULTS_BYTES_MAX: usize = 256 << 10;
 
 /// The transactions of a job.
 pub(super) struct Part {

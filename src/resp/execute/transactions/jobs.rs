@@ -9,7 +9,7 @@ use tokio::sync::oneshot;
 
 use super::{
     gather::Gathering,
-    group::{Group, Part, PartResults, SCHEDULED_KEYS_MAX},
+    group::{Group, Part, PartResults},
     retries::Ended,
     run::Results,
     schedule::{Scheduled, Started},
@@ -19,7 +19,10 @@ use crate::{
     coordinator::{ForwardOutcome, RequestError},
     frontend::ApiError,
     resp::{
-        execute::requests::{Requests, may_be_applied},
+        execute::{
+            requests::{Requests, may_be_applied},
+            transaction_limits::SCHEDULED_KEYS_MAX,
+        },
         wire::fault::Fault,
     },
     sync::lock,

@@ -11,22 +11,23 @@ use shard_cache_membership::identity::NodeId;
 
 use super::{
     Item, encoding,
-    group::{PartResults, SCHEDULED_KEYS_MAX},
+    group::PartResults,
     jobs::{Job, unknown},
 };
 use crate::{
     coordinator::{Command, CommandResult, ForwardOutcome},
-    resp::execute::requests::Requests,
+    resp::execute::{
+        requests::Requests,
+        transaction_limits::{
+            FORWARD_BYTES_MAX, FORWARD_ITEMS_MAX, FORWARD_MEMBERS_MAX, SCHEDULED_KEYS_MAX,
+        },
+    },
     sync::lock,
     telemetry::Op,
 };
 
 /// Maximum number of forwards in flight.
 const SENDERS_MAX: usize = 4;
-/// Limits for a forward: the number of its transactions, their commands, and the size of their arguments in bytes.
-const MEMBERS_MAX: usize = 32;
-const ITEMS_MAX: usize = 512;
-const BYTES_MAX: usize = 1 << 20;
 /// How long the first forward of a job may take. It doubles for each further one. After `FORWARDS_MAX`, this node executes it.
 const PATIENCE: Duration = Duration::from_millis(400);
 const FORWARDS_MAX: u32 = 4;
@@ -47,12 +48,12 @@ impl Outbox {
                 items + job.items().count(),
                 bytes + job.bytes().unwrap_or_default(),
             );
-            items <= ITEMS_MAX && bytes <= BYTES_MAX
+            items <= FORWARD_ITEMS_MAX && bytes <= FORWARD_BYTES_MAX
         };
         let count = self
             .waiting
             .iter()
-            .take(MEMBERS_MAX)
+            .take(FORWARD_MEMBERS_MAX)
             .take_while(fits)
             .count();
         self.senders -= usize::from(self.waiting.is_empty());
@@ -94,8 +95,8 @@ impl Job {
             // The sequencer would overtake a write of this node whose outcome is unknown.
             && coordinator.fences() == 0
             && self.part.members.iter().all(|it| it.transaction.declared_keys().nth(SCHEDULED_KEYS_MAX).is_none())
-            && self.items().nth(ITEMS_MAX).is_none()
-            && self.bytes().is_some_and(|it| it <= BYTES_MAX);
+            && self.items().nth(FORWARD_ITEMS_MAX).is_none()
+            && self.bytes().is_some_and(|it| it <= FORWARD_BYTES_MAX);
         is_forwarded.then(|| self.sequencer_without(&self.failed))?
     }
 

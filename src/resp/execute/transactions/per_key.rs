@@ -6,12 +6,16 @@ use std::{collections::HashSet, sync::Arc};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::{CONCURRENT_REQUESTS, Transaction, unfinished::Unfinished};
+use super::{Transaction, unfinished::Unfinished};
 use crate::{
     coordinator::{Leases, RequestOptions, transaction::TransactionKey},
     frontend::ApiError,
     key::Key,
-    resp::{commands::call::WatchedState, execute::requests::Requests, wire::fault::Fault},
+    resp::{
+        commands::call::WatchedState,
+        execute::{requests::Requests, transaction_limits::CONCURRENT_REQUESTS},
+        wire::fault::Fault,
+    },
     telemetry::Op,
     update::{Effect, Function, Input, NewValue},
 };

@@ -16,25 +16,21 @@ use crate::{
     },
     key::Key,
     resp::{
-        execute::requests::Requests,
+        execute::{
+            requests::Requests,
+            transaction_limits::{
+                ATTEMPTS_MIN, LEASED_FORWARDS_MAX, RETRY_TIME, UNLEASED_ATTEMPTS_MAX,
+            },
+        },
         push::pubsub,
         wire::{fault::Fault, reply::Reply},
     },
     telemetry::Op,
 };
 
-/// A node retries a transaction whose keys other clients keep changing for this long, and at least `ATTEMPTS_MIN` times. The
-/// client then gets [`Fault::Contended`], whose message repeats this time.
-const RETRY_TIME: Duration = Duration::from_secs(10);
-const ATTEMPTS_MIN: u32 = 8;
 /// The pause after the first attempt that has found a lease. It doubles this many times.
 const PAUSE_MIN: Duration = Duration::from_micros(500);
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
-/// A transaction that only reads takes leases after this many conflicts.
-const UNLEASED_ATTEMPTS_MAX: u32 = 2;
-/// The sequencer declines forwards after this many consecutive attempts that have found a lease.
-const LEASED_FORWARDS_MAX: u32 = 12;
-
 pub(super) enum Ended {
     Committed(Vec<PartResults>),
     /// Nothing was stored, and the jobs return to the schedule.

@@ -15,18 +15,15 @@ use crate::{
         execute::{
             requests::{Form, Route},
             scripts::TransactionState,
+            transaction_limits::PRELOADED_KEYS_MAX,
             workspace::Workspace,
         },
         wire::{
             fault::Fault,
-            reply::streamed::substring,
-            reply::{OK, Reply},
+            reply::{OK, Reply, streamed::substring},
         },
     },
 };
-
-/// If a script declares more keys, the node reads only those that a first run uses. It may only delete them.
-const PRELOADED_KEYS_MAX: usize = 64;
 
 /// The reply to a transaction, and what its node publishes after the commit.
 pub(in crate::resp::execute) struct Results {

@@ -5,9 +5,7 @@
 
 use std::collections::{HashMap, HashSet, VecDeque, hash_map::Entry};
 
-/// Limits for a group: the number of its transactions, and of their distinct keys.
-const MEMBERS_MAX: usize = 128;
-const KEYS_MAX: usize = 1024;
+use crate::resp::execute::transaction_limits::{GROUP_KEYS_MAX, GROUP_MEMBERS_MAX};
 
 pub(super) trait Scheduled {
     /// The hashes of its keys, each once.
@@ -98,11 +96,15 @@ impl<J: Scheduled> Schedule<J> {
         let (mut jobs, mut hashes, mut members) = (Vec::new(), Vec::new(), 0);
         let (mut own, mut passed) = (HashSet::new(), HashSet::new());
         let mut index = 0;
-        while let Some(job) = self.waiting.get(index).filter(|_| members < MEMBERS_MAX) {
-            let (size, keys) = (job.members().unwrap_or(MEMBERS_MAX), job.hashes());
+        while let Some(job) = self
+            .waiting
+            .get(index)
+            .filter(|_| members < GROUP_MEMBERS_MAX)
+        {
+            let (size, keys) = (job.members().unwrap_or(GROUP_MEMBERS_MAX), job.hashes());
             let added = keys.iter().filter(|it| !own.contains(*it)).count();
-            let fits =
-                jobs.is_empty() || members + size <= MEMBERS_MAX && own.len() + added <= KEYS_MAX;
+            let fits = jobs.is_empty()
+                || members + size <= GROUP_MEMBERS_MAX && own.len() + added <= GROUP_KEYS_MAX;
             if !fits
                 || keys
                     .iter()

@@ -10,10 +10,11 @@ use super::{
     schedule::{Schedule, Started},
     sequencer::SharedKeys,
 };
-use crate::sync::{Mutex, lock};
+use crate::{
+    resp::execute::transaction_limits::LONG_RUNS_MAX,
+    sync::{Mutex, lock},
+};
 
-/// Maximum number of long runs at a time. Each has a thread, and the memory of a script.
-const LONG_RUNS_MAX: usize = 2;
 const FILTER_CELLS: usize = 4096;
 
 pub(in crate::resp) struct Scheduler {

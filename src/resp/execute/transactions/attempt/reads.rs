@@ -9,13 +9,12 @@ use crate::{
         transaction::{KeyRead, Locking, Need, PROMISED_KEYS_MAX},
     },
     key::Key,
-    resp::execute::{scripts::TransactionState, transactions::Item},
+    resp::execute::{
+        scripts::TransactionState, transaction_limits::LEASED_KEYS_MAX, transactions::Item,
+    },
     workers::yield_to_ready_tasks,
 };
 
-/// Keys that scripts find get a lease only while the workspace has at most this many. Otherwise the commit or the next
-/// attempt leases them.
-const LEASED_KEYS_MAX: usize = 64;
 /// Number of keys that are read before the size of the workspace is checked again, without and with their values.
 const LOADED_KEYS: usize = PROMISED_KEYS_MAX;
 const LOADED_VALUES: usize = 128;

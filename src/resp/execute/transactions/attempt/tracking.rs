@@ -11,7 +11,7 @@ use crate::{
         transaction::{Locking, Need},
     },
     key::Key,
-    resp::execute::transactions::{CONCURRENT_REQUESTS, Item},
+    resp::execute::{transaction_limits::CONCURRENT_REQUESTS, transactions::Item},
 };
 
 impl Attempt<'_> {
