@@ -4,9 +4,14 @@
     failover.py [--binary PATH] [--only PATTERN] [--untimed]
 
 Each check starts three nodes. It fails if a connection has more than one failed request, if a connection gets no reply
-for more than a second, or if an acknowledged write is lost. The measurement needs an idle machine. Builds the redis-rs
-client with cargo, and that of go-redis with go. Jedis comes from CLASSPATH, or else from Maven. Exits with code 77 if a
-client is not available. The last line is "N passed, M failed".
+for more than a second, or if an acknowledged write is lost. The measurement needs an idle machine.
+
+Two clients do not look for another node when a connection fails: go-redis in cluster mode, and the Sentinel pool of Jedis.
+After a kill, their requests fail until they learn of the new node, and none may fail afterwards. Both must meet the limit
+of one failed request in an additional check, with a graceful shutdown.
+
+Builds the redis-rs client with cargo, and that of go-redis with go. Jedis comes from CLASSPATH, or else from Maven. Exits
+with code 77 if a client is not available. The last line is "N passed, M failed".
 
 Each connection is a process with the arguments `cluster|sentinel PREFIX HOST:PORT...`. It sets the key PREFIX:N to N
 and reads it back, for N = 0, 1, 2 and so on. For each request it prints `UNIX_TIME set|get|failed N TEXT`, where TEXT
@@ -44,12 +49,15 @@ NODES = 3
 CONNECTIONS = 4
 FAILURES_MAX = 1
 GAP_SECONDS_MAX = 1.0
+# The pinned version of go-redis asks for the slots again when they are this old.
+GO_REDIS_RELOAD_SECONDS = 10
+RECOVERY_SECONDS_MAX = 120
 # The number of successful requests of each connection before the node is killed, and the minimum afterwards.
 WARM_UP_REQUESTS = 100
 WARM_UP_SECONDS_MAX = 60
 # The load continues this long before the kill. redis-py does not ask for the slots again within a second of connecting.
 SETTLE_SECONDS = 2
-# The duration of the load after the node is killed.
+# The minimum duration of the load after the node is killed.
 LOAD_SECONDS = 8
 READ_AT_ONCE = 100
 # Timeouts keep their defaults, because they influence the result.
@@ -139,6 +147,20 @@ def warm_up(loads: list[Load]) -> None:
             time.sleep(0.1)
 
 
+def await_recovery(loads: list[Load], exited: float) -> None:
+    """Waits until each connection has had enough successful requests since the node has exited."""
+    deadline = time.monotonic() + RECOVERY_SECONDS_MAX
+    for load in loads:
+        while (served := sum(it.kind != "failed" and it.time > exited for it in load.events())) < WARM_UP_REQUESTS:
+            assert time.monotonic() < deadline, f"only {served} requests of a connection succeeded after the failover"
+            time.sleep(0.1)
+
+
+def outages(events: list[Event]) -> int:
+    """The number of runs of consecutive failed requests."""
+    return sum(is_failed for is_failed, _ in itertools.groupby(event.kind == "failed" for event in events))
+
+
 def check_writes(load: Load, events: list[Event], survivors: list[Node]) -> None:
     """Checks that the client, and then each surviving node, has read every acknowledged write."""
     wrong = [event for event in events if event.kind == "get" and event.text != event.number]
@@ -159,10 +181,11 @@ def longest_gap(events: list[Event], killed: float, ended: float) -> float:
 
 
 def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, kind: str, first: int | None, *,
-              is_graceful: bool = False) -> None:
+              is_graceful: bool = False, outage_seconds: float | None = None) -> None:
     """Runs one client through the loss of its node. The client's list of addresses starts with node `first`, which a
     Sentinel client must use unless it is None. If `is_graceful`, the node gets SIGTERM, and cluster clients use the cluster
-    ports."""
+    ports. `outage_seconds` is for a client that keeps using a killed node: any number of consecutive requests may fail,
+    for at most this long."""
     with contextlib.ExitStack() as stack:
         nodes = start_nodes(stack, binary)
         entries = [node.sentinel if kind == "sentinel" else node.cluster if is_graceful else node.client
@@ -179,6 +202,8 @@ def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, ki
         kill(victim.process)
         exited = time.time()
         time.sleep(LOAD_SECONDS)
+        if outage_seconds is not None:
+            await_recovery(loads, exited)
         ended = time.time()
         for load in loads:
             kill(load.process)
@@ -190,11 +215,14 @@ def fail_over(binary: pathlib.Path, is_timed: bool, client: programs.Program, ki
         for load, events in zip(loads, histories, strict=True):
             check_writes(load, events, [node for node in nodes if node is not victim])
         worst = max(failures, key=len)
-        assert len(worst) <= FAILURES_MAX, f"{len(worst)} failures on one connection: {[*dict.fromkeys(worst)][:5]}"
+        if outage_seconds is None:
+            assert len(worst) <= FAILURES_MAX, f"{len(worst)} failures on one connection: {[*dict.fromkeys(worst)][:5]}"
+        assert max(map(outages, histories)) <= 1, "a request has failed after its connection had recovered"
         for events in histories:
             served = sum(event.kind != "failed" and event.time > exited for event in events)
             assert served >= WARM_UP_REQUESTS, f"only {served} requests of a connection succeeded after the failover"
-        assert not is_timed or gap <= GAP_SECONDS_MAX, f"no service for {gap:.2f} s, the limit is {GAP_SECONDS_MAX} s"
+        limit = outage_seconds or GAP_SECONDS_MAX
+        assert not is_timed or gap <= limit, f"no service for {gap:.2f} s, the limit is {limit} s"
 
 
 def redis_py() -> programs.Program:
@@ -250,9 +278,12 @@ def checks(binary: pathlib.Path, is_timed: bool) -> Iterator[tuple[str, Callable
     go = go_redis()
     # go-redis asks all Sentinels at once.
     yield "go-redis, Sentinel", check(go, "sentinel", None)
+    yield "go-redis, cluster", check(go, "cluster", 0, outage_seconds=GO_REDIS_RELOAD_SECONDS + GAP_SECONDS_MAX)
     yield "go-redis, cluster, graceful shutdown", check(go, "cluster", 0, is_graceful=True)
     java = jedis()
-    yield "Jedis, Sentinel, graceful shutdown", check(java, "sentinel", 0, is_graceful=True)
+    # The pool asks all Sentinels, and uses the last answer. It then changes its node only at the message +switch-master.
+    yield "Jedis, Sentinel", check(java, "sentinel", None, outage_seconds=GAP_SECONDS_MAX)
+    yield "Jedis, Sentinel, graceful shutdown", check(java, "sentinel", None, is_graceful=True)
     yield "Jedis, cluster", check(java, "cluster", 0)
 
 
