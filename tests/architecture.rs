@@ -290,6 +290,54 @@ fn modules_import_only_what_the_arrows_allow() {
     );
 }
 
+/// The folders of the coordinator. Each imports only those before it.
+const COORDINATOR_FOLDERS: [&str; 6] = [
+    "exchange",
+    "plain",
+    "update",
+    "transaction",
+    "single_owner",
+    "mixed_cluster",
+];
+
+#[test]
+fn the_folders_of_the_coordinator_import_in_one_direction() {
+    // The files beside the folders are below all of them. `mod.rs` assembles the folders, and has no rank.
+    let rank = |module: &[String]| match module {
+        [top, child, rest @ ..] if top == "coordinator" && child != "tests" => {
+            let rank = COORDINATOR_FOLDERS.iter().position(|it| it == child);
+            assert!(
+                rank.is_some() || rest.is_empty(),
+                "{child} is missing in COORDINATOR_FOLDERS"
+            );
+            Some(rank)
+        }
+        _ => None,
+    };
+    let edges = imports_of("crates/replication/src").edges();
+    let ranked = edges
+        .iter()
+        .filter_map(|(from, to)| Some((rank(from)?.cmp(&rank(to)?), from, to)));
+    let (upwards, others): (Vec<_>, Vec<_>) = ranked.partition(|it| it.0.is_lt());
+    assert!(
+        others.iter().any(|it| it.0.is_gt()),
+        "no import between the folders was found"
+    );
+    assert!(upwards.is_empty(), "these imports run upwards: {upwards:?}");
+}
+
+#[test]
+fn requests_check_the_features_of_members_only_in_mixed_cluster() {
+    let checking = ["crates/replication/src/coordinator", "src/resp"]
+        .into_iter()
+        .flat_map(sources)
+        .filter(|(_, text)| text.contains("Feature::"));
+    assert_eq!(
+        Vec::from_iter(checking.map(|(path, _)| path)),
+        ["crates/replication/src/coordinator/mixed_cluster/features.rs"]
+    );
+}
+
 #[test]
 fn imports_have_no_cycles() {
     let others = [

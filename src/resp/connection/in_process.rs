@@ -7,32 +7,20 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{
-    local_reads,
-    queue::{Batch, update_of},
-    session::Session,
-};
+use super::{local_reads, path::Batch, queue::update_of, session::Session};
 use crate::{
-    coordinator::{RequestOptions, SingleOwner},
-    key::{Database, Key},
+    clock::Monotonic,
     resp::{
         Port,
-        commands::{
-            call::Call,
-            command::Keys,
-            entry::{Caller, Entry},
-        },
         execute::{
             reply_order::ReplyPlace,
             requests::{Requests, Route},
+            single_owner::{change, execute, first_key, write_reply},
             step::Step,
-            transactions::Transaction,
         },
-        wire::{
-            parser::Arguments,
-            reply::{OK, Reply},
-        },
+        wire::{parser::Arguments, reply::Reply},
     },
+    telemetry::Api,
 };
 
 /// A Redis client in the process of the node.
@@ -86,7 +74,10 @@ impl InProcessClient {
                 .map(|it| self.session.take(&Arguments::of_parts(it))),
         );
         let requests = self.requests(ReplyPlace::Combined);
-        let can_join = |it| Batch::of(it, &self.route, requests.arrived) == Some(Batch::Update);
+        let (route, now) = (&self.route, requests.arrived);
+        let can_join = |it: &Step| {
+            Batch::of(it, route, now) == Some(Batch::Update) && !it.joins_transactions(route, now)
+        };
         let reply = if steps.iter().all(can_join) {
             let (keys, functions) = steps.into_iter().filter_map(update_of).unzip();
             requests.update_batch(keys, functions).await
@@ -122,33 +113,13 @@ impl InProcessClient {
             .collect()
     }
 
-    async fn run(&mut self, step: Step) -> Reply {
-        if self.session.reads_locally()
-            && local_reads::is_read(&step)
-            && let now = self.route.guard.clock.monotonic()
-            && let Some(reply) =
-                local_reads::read_one(&self.route, &step, self.session.protocol, now)
-                    .filter(|it| !matches!(it, Reply::Deferred(_)))
-        {
-            return reply;
-        }
-        if let Some((key, call, caller)) = step.change()
-            && let Some(reply) = self.change_inline(key, call, caller)
-        {
-            return reply;
-        }
-        if let Step::Transaction(transaction) = &step
-            && let Some(reply) = self.transact_as_single_owner(transaction)
-        {
-            return reply;
-        }
-        if let Step::Each(database, keys, _) = &step
-            && let Some(reply) = self.many_inline(*database, keys)
-        {
-            return reply;
-        }
+    async fn run(&mut self, mut step: Step) -> Reply {
         let requests = self.requests(ReplyPlace::Next);
-        match step.run(requests.clone()).await {
+        let reply = match self.run_synchronously(&mut step, requests.arrived) {
+            Some(reply) => reply,
+            None => requests.run_step(step).await,
+        };
+        match reply {
             Reply::Deferred(later) => {
                 let (key, bytes) = *later;
                 requests.with_new_deadline().read_deferred(key, bytes).await
@@ -157,55 +128,34 @@ impl InProcessClient {
         }
     }
 
-    /// Executes a write command synchronously on the local store if this node is the only owner of the key, as a
-    /// connection does.
-    fn change_inline(&self, key: &Key, call: &Call, caller: Caller) -> Option<Reply> {
-        let mut reply = None;
-        self.single_owner(key)?.update(key, &mut |input| {
-            let mut entry = Entry::of_input(input, caller);
-            reply = Some(call.apply_to_one(&mut entry));
-            entry.into_change()
-        })?;
-        reply
-    }
-
-    fn many_inline(&self, database: Database, keys: &Keys) -> Option<Reply> {
-        let owner = |name: &Bytes| self.single_owner(&Key::new(database.stored(name.clone())));
-        match keys {
-            Keys::Get(names) => {
-                let (owner, mut out) = (owner(names.first()?)?, BytesMut::new());
-                self.route.get_many_as_single_owner(
-                    &owner,
-                    (database, names),
-                    self.session.protocol,
-                    &mut out,
-                )?;
-                Some(Reply::Encoded(out.freeze()))
-            }
-            Keys::Set(pairs) => {
-                let owner = owner(&pairs.first()?.0)?;
-                self.route
-                    .set_many_as_single_owner(&owner, database, pairs)
-                    .map(|()| OK)
-            }
-            Keys::Delete(_) | Keys::Exist(_) => None,
+    /// Takes the synchronous paths of a connection. Returns `None` if they decline the step.
+    fn run_synchronously(&self, step: &mut Step, now: Monotonic) -> Option<Reply> {
+        let (route, protocol) = (&self.route, self.session.protocol);
+        if self.session.reads_locally()
+            && local_reads::is_read(step)
+            && let Some(reply) = local_reads::read_one(route, step, protocol, now)
+        {
+            return Some(reply);
         }
-    }
-
-    fn transact_as_single_owner(&self, transaction: &Transaction) -> Option<Reply> {
-        let owner = self.single_owner(transaction.declared_keys().next()?)?;
-        self.route.transact_as_single_owner(&owner, transaction)
-    }
-
-    fn single_owner(&self, key: &Key) -> Option<SingleOwner<'_>> {
-        let guard = &self.route.guard;
-        guard
-            .coordinator
-            .check_admitting()
-            .ok()
-            .filter(|()| !guard.has_events())?;
-        let now = guard.clock.monotonic();
-        let options = RequestOptions::quorum(now, guard.deadline(now, None).ok()?);
-        guard.coordinator.single_owner(key, options)
+        if self.session.is_watching() {
+            return None;
+        }
+        let mut requests = (route.guard).begin_single_owner(Api::Resp, now, &*first_key(step)?)?;
+        if let Some((key, call, caller)) = step.change() {
+            let mut replies = Vec::new();
+            change(
+                &mut requests,
+                key,
+                caller,
+                &std::iter::once(call),
+                &mut replies,
+            )?;
+            return replies.pop();
+        }
+        let mut buffer = BytesMut::new();
+        match write_reply(&mut requests, route, (step, protocol), &mut buffer) {
+            Some(()) => Some(Reply::Encoded(buffer.freeze())),
+            None => execute(&mut requests, route, step),
+        }
     }
 }

@@ -39,14 +39,14 @@ pub(super) fn is_read(step: &Step) -> bool {
 impl Connection {
     /// Executes the next commands, as long as they are reads that wait for no command in flight.
     pub(super) fn read_locally(&mut self) -> Option<Event> {
-        let first = &first_key(&self.next_read()?.step)?;
+        let first = &first_key(&self.next_local_read()?.step)?;
         let route = Arc::clone(&self.route);
         let mut reads = route
             .guard
             .begin_local_reads(Api::Resp, self.arrived, first)?;
         let mut buffer = BytesMut::new();
         while !self.out.is_full() {
-            self.next_read()?;
+            self.next_local_read()?;
             let next = self.pending.front()?;
             let (step, protocol, is_next) = (&next.step, next.protocol, self.window.is_empty());
             let out = if is_next {
@@ -77,7 +77,7 @@ impl Connection {
     }
 
     #[inline]
-    fn next_read(&self) -> Option<&PendingCommand> {
+    pub(super) fn next_local_read(&self) -> Option<&PendingCommand> {
         let next = self
             .pending
             .front()

@@ -1,6 +1,7 @@
 //! A client connection. It executes pipelined commands and sends the replies in the order of the commands.
 //!
-//! [`window`] limits the number of commands in flight, and [`queue`] forms batches of them. [`unread`] limits the memory for a client that
+//! [`path`] chooses how a command is executed, and [`start`] starts it. [`window`] limits the number of commands in flight, and
+//! [`queue`] forms batches of them. [`unread`] limits the memory for a client that
 //! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
 //! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
@@ -13,6 +14,7 @@ mod large_replies;
 mod local_reads;
 mod order;
 mod outbox;
+mod path;
 mod pushes;
 mod queue;
 mod session;
@@ -45,13 +47,8 @@ use self::{
 use super::{
     Port,
     clients::{PortKind, Socket},
-    commands::{
-        call::{Call, KeyFunction, Replies},
-        entry::Caller,
-        table::CommandId,
-    },
+    commands::table::CommandId,
     execute::{
-        access_set::Order,
         blocking::Blocked,
         reply_order::ReplyPlace,
         requests::{Requests, Route, is_unavailable},
@@ -73,7 +70,6 @@ use crate::{
         limits::{MAX_RESP_VALUE_SIZE, MAX_VALUE_SIZE},
         transit::SMALL_BYTES,
     },
-    key::Key,
     security::Stream,
     telemetry::traces::Span,
     usage::traffic::Sampler,
@@ -149,22 +145,6 @@ struct PendingCommand {
     reads_locally: bool,
     /// Memory reservation for the arguments.
     reservation: Reservation,
-}
-
-/// The consecutive commands at the front of `pending` that are a write `Call`, such as INCR, on the same key.
-///
-/// Also returns that key and their `Caller`. `None` if the first command is no such call, or is sampled for tracing.
-fn changes_of_one_key(
-    pending: &VecDeque<PendingCommand>,
-) -> Option<(&Key, Caller, impl Iterator<Item = &Call> + Clone)> {
-    let first = pending.front().filter(|first| first.span.is_none())?;
-    let (key, _, caller) = first.step.change()?;
-    let calls = pending.iter().map_while(move |next| {
-        let (other, call, _) = next.step.change()?;
-        let is_same = next.span.is_none() && next.protocol == first.protocol && other == key;
-        is_same.then_some(call)
-    });
-    Some((key, caller, calls))
 }
 
 /// An event that the connection handles before it continues with other commands.
@@ -413,6 +393,7 @@ impl Connection {
     /// Moves pending commands into the window. Each one starts or is queued.
     fn admit_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
         let mut is_new_batch = !self.pending.is_empty();
+        let mut declined = None;
         while !self.out.is_full() {
             if self.pending.is_empty() {
                 self.note_finished();
@@ -423,126 +404,13 @@ impl Connection {
                 self.restart_deadline();
                 self.note_batch();
             }
-            if self.pending.front().is_some_and(|it| it.reads_locally) {
-                if let Some(event) = self.read_locally() {
-                    return Some(event);
-                }
-                if self.pending.is_empty() || self.out.is_full() {
-                    continue;
-                }
+            let choice = self.choose_path(declined)?;
+            if let Some(event) = self.start_next(choice, context) {
+                return Some(event);
             }
-            // Inline reads would bypass `AbsentWatches`.
-            let may_be_inline = self.window.is_empty() && !self.session.is_watching();
-            if may_be_inline && !self.pending.is_empty() {
-                if let Some(event) = self.execute_as_single_owner() {
-                    return Some(event);
-                }
-                // More commands may have arrived.
-                if self.pending.is_empty() || self.out.is_full() {
-                    continue;
-                }
-            }
-            let order = self.order_of(self.pending.front()?);
-            if self.window.holds_up(order) {
-                self.has_waited = true;
-                return None;
-            }
-            if self.start_transaction(context)
-                || self.change_batch(context)
-                || self.start_multi_gets(context)
-            {
-                match self.push_replies() {
-                    None => continue,
-                    event => return event,
-                }
-            }
-            if self.enqueue(order) {
-                continue;
-            }
-            let access = self.pending.front()?.step.access_set();
-            if !self.window.admits(access) {
-                return None;
-            }
-            let is_timed_alone = self.is_next_timed_alone(access);
-            if is_timed_alone {
-                self.note_finished();
-            }
-            let next = self.pending.pop_front()?;
-            let event = match next.step {
-                Step::Answer(reply) => (self.window.push(next.protocol, reply))
-                    .and_then(|it| self.push_reply(next.protocol, it)),
-                Step::Block(blocked) => {
-                    return self.begin_blocking(next.protocol, blocked, next.span);
-                }
-                step => {
-                    let place = self.window.enter(access, next.protocol, next.reservation);
-                    self.window.note_order(order);
-                    self.start(place, step, next.span, context);
-                    self.push_replies()
-                }
-            };
-            if event.is_some() {
-                return event;
-            }
-            if is_timed_alone {
-                self.note_finished();
-            }
+            declined = Some(choice.path).filter(|_| !self.pending.is_empty());
         }
         None
-    }
-
-    /// Starts a command that has entered the window.
-    fn start(
-        &mut self,
-        place: Place,
-        step: Step,
-        span: Option<Box<Span>>,
-        context: &mut Context<'_>,
-    ) {
-        let requests = self.requests_at(place);
-        match span {
-            None => self.window.start(place, step.run(requests), context),
-            Some(span) => {
-                self.window
-                    .start(place, requests.traced(span, |it| step.run(it)), context)
-            }
-        }
-    }
-
-    /// Starts consecutive commands on one key as one atomic update, which applies them in order. Returns `false` if
-    /// there are fewer than two.
-    fn change_batch(&mut self, context: &mut Context<'_>) -> bool {
-        let Some((key, caller, calls)) = changes_of_one_key(&self.pending) else {
-            return false;
-        };
-        let calls = calls.take(self.window.available());
-        let may_start = |first: &PendingCommand| self.window.admits(first.step.access_set());
-        if calls.clone().nth(1).is_none() || !self.pending.front().is_some_and(may_start) {
-            return false;
-        }
-        let orders = self
-            .pending
-            .iter()
-            .take(calls.clone().count())
-            .map(|next| self.order_of(next));
-        let order = orders.fold(Order::Free, Order::and);
-        if self.window.holds_up(order) {
-            return false;
-        }
-        let key = key.clone();
-        let function = KeyFunction::of(calls.cloned(), Replies::Pipeline, caller);
-        let commands = self.pending.drain(..function.calls.len());
-        let places = commands.map(|it| {
-            self.window
-                .enter(it.step.access_set(), it.protocol, it.reservation)
-        });
-        let places = places.collect();
-        self.window.note_order(order);
-        let work = self
-            .requests(ReplyPlace::Combined)
-            .change_pipeline(key, function);
-        self.window.start_batch(places, work, context);
-        true
     }
 
     /// Parses commands that have arrived, up to [`PARSED_MAX`], and prefetches the entries of their keys into the CPU

@@ -1,15 +1,10 @@
 //! Keeps the writes of a pipeline in their order. A write waits for earlier writes that use another command, and a command on
 //! several keys for all earlier commands. If many commands would have to wait, the node commits them as one transaction instead.
 
-use std::task::Context;
-
 use super::{Connection, PendingCommand};
 use crate::{
     config::Isolation,
-    resp::execute::{
-        access_set::{AccessSet, Order},
-        step::Step,
-    },
+    resp::execute::access_set::{AccessSet, Order},
 };
 
 /// A transaction takes as many round trips as about this many waits.
@@ -26,13 +21,15 @@ impl Connection {
             .order(next.command, self.port.guard.limits.isolation)
     }
 
-    /// Starts the next commands as one transaction, if many of them would wait. Returns whether it did.
+    /// The number of the next commands that should be one transaction, because many of them would wait.
     #[inline]
-    pub(super) fn start_transaction(&mut self, context: &mut Context<'_>) -> bool {
+    pub(super) fn transaction_length(&mut self) -> Option<usize> {
         let has_waited = std::mem::take(&mut self.has_waited);
-        self.pending.len() > 1
-            && (has_waited || self.window.is_empty())
-            && self.start_if_cheaper(has_waited, context)
+        if self.pending.len() > 1 && (has_waited || self.window.is_empty()) {
+            self.length_if_cheaper(has_waited)
+        } else {
+            None
+        }
     }
 
     /// Whether a command can be part of the transaction. Returns the number of its keys, or 1.
@@ -60,7 +57,7 @@ impl Connection {
         (count, waits)
     }
 
-    fn start_if_cheaper(&mut self, has_waited: bool, context: &mut Context<'_>) -> bool {
+    fn length_if_cheaper(&mut self, has_waited: bool) -> Option<usize> {
         let (mut count, mut waits) = self.count_waits();
         let coordinator = &self.port.guard.coordinator;
         // Earlier reads and expiry commands may still be running.
@@ -68,38 +65,22 @@ impl Connection {
             || self.route.isolation() == Isolation::PerKey
             || !self.window.admits(AccessSet::Many)
         {
-            return false;
+            return None;
         }
-        // A local commit is cheap, and each wait may be one for the disk.
-        let is_local = self
+        // A single owner's commit is cheap, and each wait may be one for the disk.
+        let is_single_owner = self
             .pending
             .front()
             .and_then(|it| it.step.first_key())
             .is_some_and(|key| coordinator.is_single_owner(key));
-        if is_local && !has_waited {
-            return false;
+        if is_single_owner && !has_waited {
+            return None;
         }
         if count == self.pending.len() {
             self.parse_up_to(self.window.available());
             (count, waits) = self.count_waits();
         }
-        if !(is_local && waits > 0 || waits >= WAITS_MIN && count <= waits * RUN_COMMANDS_MAX) {
-            return false;
-        }
-        let protocol = self.session.protocol;
-        let commands = self.pending.drain(..count).map(|next| {
-            (
-                next.step,
-                self.window
-                    .enter(AccessSet::Many, protocol, next.reservation),
-            )
-        });
-        let (steps, places): (Vec<Step>, _) = commands.unzip();
-        let work = self
-            .requests(super::ReplyPlace::Combined)
-            .transact_pipeline(steps, self.session.next_caller());
-        self.window.note_order(Order::Always);
-        self.window.start_batch(places, work, context);
-        true
+        (is_single_owner && waits > 0 || waits >= WAITS_MIN && count <= waits * RUN_COMMANDS_MAX)
+            .then_some(count)
     }
 }

@@ -1,19 +1,152 @@
-//! Starts the next commands.
+//! Starts the next commands on the [path](super::path) that was chosen for them.
 
-use std::sync::Arc;
+use std::{sync::Arc, task::Context};
 
-use super::{Connection, Event, changes_of_one_key};
+use super::{
+    Connection, Event,
+    path::{Choice, Path, changes_of_one_key},
+    window::Place,
+};
 use crate::{
-    resp::execute::single_owner::{change, execute, first_key, write_reply},
-    telemetry::Api,
+    resp::{
+        commands::{
+            call::{KeyFunction, Replies},
+            command::Keys,
+        },
+        execute::{
+            access_set::AccessSet,
+            reply_order::ReplyPlace,
+            single_owner::{change, execute, first_key, write_reply},
+            step::Step,
+        },
+    },
+    telemetry::{Api, traces::Span},
 };
 
 impl Connection {
-    /// Executes commands synchronously, as long as this node is the only owner of their keys. Call this only if no
-    /// command is in flight.
-    pub(super) fn execute_as_single_owner(&mut self) -> Option<Event> {
-        let step = &self.pending.front().filter(|it| it.span.is_none())?.step;
-        let first = &first_key(step)?;
+    #[inline]
+    pub(super) fn start_next(
+        &mut self,
+        choice: Choice,
+        context: &mut Context<'_>,
+    ) -> Option<Event> {
+        match choice.path {
+            Path::LocalRead => self.read_locally(),
+            Path::SingleOwner => self.execute_as_single_owner(),
+            _ if choice.count > 1 => {
+                self.start_together(choice, context);
+                self.push_replies()
+            }
+            path if matches!(path, Path::Batch(_)) || choice.blocker.is_some() => {
+                let next = self.pending.pop_front()?;
+                let place = self
+                    .window
+                    .enter(choice.access, next.protocol, next.reservation);
+                self.window.note_order(choice.order);
+                self.enqueue(place, next.step, next.span, choice);
+                None
+            }
+            _ => self.start_one(choice, context),
+        }
+    }
+
+    #[inline]
+    fn start_one(&mut self, choice: Choice, context: &mut Context<'_>) -> Option<Event> {
+        let is_timed_alone = self.is_next_timed_alone(choice.access);
+        if is_timed_alone {
+            self.note_finished();
+        }
+        let next = self.pending.pop_front()?;
+        let event = match next.step {
+            Step::Answer(reply) => (self.window.push(next.protocol, reply))
+                .and_then(|it| self.push_reply(next.protocol, it)),
+            Step::Block(blocked) => return self.begin_blocking(next.protocol, blocked, next.span),
+            step => {
+                let place = self
+                    .window
+                    .enter(choice.access, next.protocol, next.reservation);
+                self.window.note_order(choice.order);
+                self.start(place, (step, next.span), choice.path, context);
+                self.push_replies()
+            }
+        };
+        if is_timed_alone && event.is_none() {
+            self.note_finished();
+        }
+        event
+    }
+
+    /// Starts a command that has entered the window.
+    pub(super) fn start(
+        &mut self,
+        place: Place,
+        (step, span): (Step, Option<Box<Span>>),
+        path: Path,
+        context: &mut Context<'_>,
+    ) {
+        let (requests, window) = (self.requests_at(place), &mut self.window);
+        match (span, path == Path::Transaction) {
+            (None, false) => window.start(place, step.run(requests), context),
+            (None, true) => window.start(place, step.join(requests), context),
+            (Some(span), false) => {
+                window.start(place, requests.traced(span, |it| step.run(it)), context)
+            }
+            (Some(span), true) => {
+                window.start(place, requests.traced(span, |it| step.join(it)), context)
+            }
+        }
+    }
+
+    /// Starts several commands that one future executes.
+    #[inline(never)]
+    fn start_together(&mut self, choice: Choice, context: &mut Context<'_>) {
+        let commands = self.pending.drain(..choice.count).map(|it| {
+            let place = self
+                .window
+                .enter(choice.access, it.protocol, it.reservation);
+            (place, it.step)
+        });
+        let (places, steps): (Vec<Place>, Vec<Step>) = commands.unzip();
+        self.window.note_order(choice.order);
+        let requests = self.requests(ReplyPlace::Combined);
+        match (choice.path, &steps[0]) {
+            (Path::SameKey, Step::Call(key, _, caller)) => {
+                let (key, caller) = (key.clone(), *caller);
+                let calls = steps.into_iter().filter_map(|step| match step {
+                    Step::Call(_, call, _) => Some(call),
+                    _ => None,
+                });
+                let work = requests
+                    .change_pipeline(key, KeyFunction::of(calls, Replies::Pipeline, caller));
+                self.window.start_batch(places, work, context);
+            }
+            (Path::MultiGet, _) => {
+                let commands = steps.into_iter().filter_map(|step| match step {
+                    Step::Each(database, Keys::Get(names), caller) => {
+                        Some((database, names, caller))
+                    }
+                    _ => None,
+                });
+                let work = self
+                    .requests_at(places[0])
+                    .get_many_together(commands.collect());
+                self.window.start_batch(places, work, context);
+            }
+            (_, first) => {
+                // Commands on one key keep their caller, because a later command may have changed the protocol.
+                let caller = match (choice.access, first) {
+                    (AccessSet::Key { .. }, Step::Call(.., caller)) => *caller,
+                    _ => self.session.next_caller(),
+                };
+                self.window
+                    .start_batch(places, requests.transact_pipeline(steps, caller), context);
+            }
+        }
+    }
+
+    /// Executes commands synchronously, as long as this node is the only owner of their keys.
+    fn execute_as_single_owner(&mut self) -> Option<Event> {
+        let first = &first_key(&self.pending.front()?.step)?;
         let route = Arc::clone(&self.route);
         let mut requests = route
             .guard

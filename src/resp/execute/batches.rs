@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use super::{
     reply_order::ReplyPlace,
     requests::{Form, Requests, is_leased, refused, removal, was_present},
+    step::Step,
 };
 use crate::{
     coordinator::{BatchedRead, Command, CommandResult, Detail, Set},
@@ -49,9 +50,12 @@ impl Requests {
             }
         };
         let replies = Vec::from_iter(keys.into_iter().zip(results).enumerate().map(reply_of));
-        let singles = singles
-            .into_iter()
-            .map(|(index, key)| (index, Box::pin(self.plain((key, command.clone()), form))));
+        let singles = singles.into_iter().map(|(index, key)| {
+            (
+                index,
+                self.run_step(Step::Plain(key, command.clone(), form)),
+            )
+        });
         with_singles(replies, singles.collect()).await
     }
 
@@ -108,10 +112,7 @@ impl Requests {
                 }
                 Some(Err(error)) => refused(&error.into()),
                 None => {
-                    singles.push((
-                        replies.len(),
-                        Box::pin(self.read(key, KeyFunction::single(call, caller))),
-                    ));
+                    singles.push((replies.len(), self.run_step(Step::Call(key, call, caller))));
                     Reply::Null
                 }
             });
@@ -151,16 +152,11 @@ impl Requests {
                     Some(Ok(done)) => self.reply_of_update(done, None),
                     Some(Err(refusal)) => refused(&refusal),
                     None => {
-                        let requests = self.with_new_deadline();
-                        singles.push((
-                            replies.len(),
-                            Box::pin(async move {
-                                match function {
-                                    Some(function) => requests.change(key, function).await,
-                                    None => requests.delete_one(key).await,
-                                }
-                            }),
-                        ));
+                        let step = match function {
+                            Some(it) => Step::Call(key, it.calls[0].clone(), it.caller),
+                            None => Step::Delete(key),
+                        };
+                        singles.push((replies.len(), self.with_new_deadline().run_step(step)));
                         Reply::Null
                     }
                 },

@@ -139,13 +139,11 @@ impl Blocked {
 
     /// Takes an element from the first key that has one.
     async fn take_any(&self, requests: &Requests, taking: &FairMutex<()>) -> Option<Reply> {
-        let mut attempts = &self.attempts[..];
+        let (mut attempts, route) = (&self.attempts[..], &requests.route);
         // Contended keys are mostly in transactions, where a check would cost as much as taking.
         if let Some(first) = attempts.first().filter(|it| {
             self.seems_ready(requests, it)
-                || requests
-                    .with_new_deadline()
-                    .joins_transactions(&it.0[0], true)
+                || route.joins_transactions(&it.0[0], true, route.guard.clock.monotonic())
         }) {
             if let Some(reply) = self.take(requests, first, taking).await {
                 return Some(reply);
@@ -303,19 +301,7 @@ impl Blocked {
     async fn execute(&self, requests: &Requests, keys: &[Key], call: Call) -> Option<Reply> {
         let requests = requests.with_new_deadline();
         let reply = match keys {
-            [key] if call.is_write => {
-                requests
-                    .change(
-                        key.clone(),
-                        Arc::new(KeyFunction::single(call, self.caller)),
-                    )
-                    .await
-            }
-            [key] => {
-                requests
-                    .read(key.clone(), KeyFunction::single(call, self.caller))
-                    .await
-            }
+            [key] => requests.run_call(key.clone(), call, self.caller).await,
             _ => {
                 let items = vec![Item::Call(keys.to_vec(), call)];
                 Box::pin(requests.transact(Transaction {

@@ -1,17 +1,19 @@
 //! Commits consecutive commands of a pipeline as one transaction. Their writes then become visible together, so none has to
-//! wait for an earlier one.
+//! wait for an earlier one. A command on a key that other transactions use takes this path too, and so joins their next group.
 
 use super::{
     many,
-    requests::{Form, Requests, checked, is_unavailable, is_unknown},
+    requests::{Form, Requests, Route, checked, is_unavailable, is_unknown},
     step::Step,
     transactions::{Item, Transaction},
 };
 use crate::{
-    coordinator::Command,
+    clock::{BoxFuture, Monotonic},
+    coordinator::{Command, Degrade},
     frontend::ApiError,
+    key::Key,
     resp::{
-        commands::{command::Keys, entry::Caller},
+        commands::{call::Call, command::Keys, entry::Caller},
         wire::reply::Reply,
     },
 };
@@ -36,15 +38,74 @@ impl Step {
             _ => None,
         }
     }
+
+    /// Whether the step should join the transactions that use its key.
+    #[inline]
+    pub(in crate::resp) fn joins_transactions(&self, route: &Route, now: Monotonic) -> bool {
+        let (key, is_write) = match self {
+            Self::Plain(key, command, _) => (Some(key), command.op().is_write()),
+            Self::Delete(key) => (Some(key), true),
+            // A transaction would count the read of a backup as an access.
+            Self::Call(key, call, _) if call.is_write || !call.is_backup() => {
+                (Some(key), call.is_write)
+            }
+            Self::Script(script, _) => (script.keys.first(), !script.is_read_only),
+            _ => (None, false),
+        };
+        key.is_some_and(|it| route.joins_transactions(it, is_write, now))
+    }
+
+    /// Executes a step that [joins transactions](Self::joins_transactions).
+    pub(in crate::resp) fn join(self, requests: Requests) -> BoxFuture<Reply> {
+        Box::pin(async move {
+            let caller = match self {
+                Self::Script(script, caller) => {
+                    return requests.run_script(script, caller, false).await;
+                }
+                Self::Call(.., caller) => caller,
+                _ => requests.route.port.caller(),
+            };
+            match requests.transact_steps(vec![self], caller).await {
+                Ok(mut replies) => replies.pop().unwrap_or(Reply::Null),
+                Err(mut steps) => steps.remove(0).run(requests).await,
+            }
+        })
+    }
 }
 
 impl Requests {
+    /// Executes a step that the connection does not start by itself, such as one that a batch has left out.
+    pub(in crate::resp) fn run_step(&self, step: Step) -> BoxFuture<Reply> {
+        match step.joins_transactions(&self.route, self.arrived) {
+            true => step.join(self.clone()),
+            false => Box::pin(step.run(self.clone())),
+        }
+    }
+
+    /// As [`Self::run_step`], for a command on one key.
+    pub(super) fn run_call(&self, key: Key, call: Call, caller: Caller) -> BoxFuture<Reply> {
+        self.run_step(Step::Call(key, call, caller))
+    }
+
     /// Returns an array with the reply to each step. All steps must have [combined keys](Step::combined_keys).
     pub(in crate::resp) async fn transact_pipeline(
         self,
         steps: Vec<Step>,
         caller: Caller,
     ) -> Reply {
+        match self.transact_steps(steps, caller).await {
+            Ok(replies) => Reply::Array(replies),
+            Err(steps) => Box::pin(self.run_one_by_one(steps)).await,
+        }
+    }
+
+    /// Returns the reply to each step. Returns the steps instead if they have had no effect, and may succeed without a
+    /// transaction, which has lower limits and needs more room.
+    async fn transact_steps(
+        &self,
+        steps: Vec<Step>,
+        caller: Caller,
+    ) -> Result<Vec<Reply>, Vec<Step>> {
         let mut items = Vec::with_capacity(steps.len());
         let count_of = |step| {
             let before = items.len();
@@ -53,7 +114,7 @@ impl Requests {
         };
         let counts: Result<Vec<usize>, _> = steps.iter().map(count_of).collect();
         let Ok(counts) = counts else {
-            return Box::pin(self.run_one_by_one(steps)).await;
+            return Err(steps);
         };
         match Box::pin(self.transact(Transaction::of_items(items, caller))).await {
             Reply::Array(replies) => {
@@ -64,12 +125,23 @@ impl Requests {
                     }
                     _ => replies.next().unwrap_or(Reply::Null),
                 };
-                Reply::Array(steps.iter().zip(counts).map(reply_of).collect())
+                Ok(steps.iter().zip(counts).map(reply_of).collect())
             }
-            error if is_unknown(&error) => Reply::Array(vec![error; steps.len()]),
-            // The error may concern only some of the commands.
-            _ => Box::pin(self.run_one_by_one(steps)).await,
+            error
+                if is_unknown(&error)
+                    || is_unavailable(&error) && self.need_same_quorum(&steps) =>
+            {
+                Ok(vec![error; steps.len()])
+            }
+            _ => Err(steps),
         }
+    }
+
+    /// Whether all steps use the same key, and fail without a quorum of its owners.
+    fn need_same_quorum(&self, steps: &[Step]) -> bool {
+        let has_first_key =
+            |it: &Step| it.is_on_one_key() && it.first_key() == steps[0].first_key();
+        self.route.guard.limits.degrade == Degrade::Refuse && steps.iter().all(has_first_key)
     }
 
     fn add_items(&self, step: &Step, items: &mut Vec<Item>) -> Result<(), ApiError> {
@@ -96,7 +168,7 @@ impl Requests {
             if !replies.last().is_some_and(is_unavailable) {
                 self = self.with_new_deadline();
             }
-            replies.push(match step.run(self.clone()).await {
+            replies.push(match self.run_step(step).await {
                 // A later read could see the commands that follow.
                 Reply::Deferred(later) => {
                     self.with_new_deadline()

@@ -90,18 +90,6 @@ impl Requests {
     /// Executes commands on one key that only read it. If the value is large and stored on other nodes, one of these nodes
     /// executes the commands. If their reply is large too, this node fetches the value, but not ahead of earlier replies.
     pub(in crate::resp) async fn read(&self, key: Key, mut function: KeyFunction) -> Reply {
-        // A transaction would store the changes of a probe, which a read discards.
-        if function.replies == Replies::Single
-            && !function.is_write()
-            && self.joins_transactions(&key, false)
-            && !function.calls.iter().any(Call::is_backup)
-            && let Some(reply) = self
-                .join_function(&key, &function)
-                .await
-                .and_then(|mut it| it.pop())
-        {
-            return reply;
-        }
         if self.is_ahead() {
             let ahead = Arc::new(KeyFunction {
                 may_fetch: false,

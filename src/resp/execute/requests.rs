@@ -381,19 +381,9 @@ impl Requests {
                 found: was_present(&done),
                 ..CommandResult::default()
             }),
-            // During an upgrade, an older member may not support atomic updates. A plain Delete still works.
-            Err(ApiError::Request(RequestError::Unavailable(Unavailable::Update(
-                NotUpdated::OldMember,
-            )))) => self.ask(key, Command::Delete).await,
-            // Without receipts, a concurrent update can leave the outcome unknown. A plain Delete then removes the key, even if
-            // the update has taken effect.
-            Err(unknown @ ApiError::Request(RequestError::Unknown { .. }))
-                if !self.route.guard.coordinator.supports_receipts() =>
-            {
-                repeated_delete(
-                    unknown,
-                    self.with_new_deadline().ask(key, Command::Delete).await,
-                )
+            Err(ApiError::Request(error)) => {
+                let plain = async || self.with_new_deadline().ask(key, Command::Delete).await;
+                Box::pin(self.route.guard.coordinator.delete_after(error, plain)).await
             }
             Err(refusal) => Err(refusal),
         }
@@ -401,14 +391,6 @@ impl Requests {
 
     /// Executes commands that may change one key, as one atomic update.
     pub(in crate::resp) async fn change(&self, key: Key, function: Arc<KeyFunction>) -> Reply {
-        if self.joins_transactions(&key, true)
-            && let Some(reply) = self
-                .join_function(&key, &function)
-                .await
-                .and_then(|mut it| it.pop())
-        {
-            return reply;
-        }
         let notified = self.notified(&key, &function);
         match self.ask(key, update_of(function)).await {
             Ok(done) => self.reply_of_update(done, notified),
@@ -442,19 +424,6 @@ impl Requests {
         }
         self.route.counted(reply)
     }
-}
-
-/// The result of a deletion whose update has the `unknown` outcome, after a plain Delete. The update had found a value. If
-/// the Delete has failed, the update may still take effect.
-fn repeated_delete(
-    unknown: ApiError,
-    plain: Result<CommandResult, ApiError>,
-) -> Result<CommandResult, ApiError> {
-    let done = plain.map_err(|_| unknown)?;
-    Ok(CommandResult {
-        found: true,
-        ..done
-    })
 }
 
 /// The atomic update that executes `function`, a list of commands on one key.
@@ -576,33 +545,5 @@ pub(in crate::resp) fn is_unavailable(reply: &Reply) -> bool {
     match reply {
         Reply::Error(text) => text.starts_with(MASTERDOWN) || text.starts_with(UNKNOWN),
         _ => false,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_interrupted_deletion_may_be_applied_if_its_retry_is_refused() {
-        let unknown = || {
-            RequestError::Unknown {
-                stored: 1,
-                needed: 2,
-            }
-            .into()
-        };
-        let no_quorum = Unavailable::NoQuorum {
-            reachable: 1,
-            owners: 3,
-            needed: 2,
-        };
-        let refusal = repeated_delete(unknown(), Err(no_quorum.into())).unwrap_err();
-        assert!(is_unknown(&refused(&refusal)), "{refusal}");
-        assert!(
-            repeated_delete(unknown(), Ok(CommandResult::default()))
-                .unwrap()
-                .found
-        );
     }
 }

@@ -160,7 +160,7 @@ impl Step {
                 .counted(requests.ask_for_client(database, question).await),
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
-            Self::Script(script, caller) => requests.run_script(script, caller).await,
+            Self::Script(script, caller) => requests.run_script(script, caller, true).await,
             Self::Block(blocked) => blocked.run(&requests).await,
             Self::Task(task) => task.await,
             Self::Tracked(tracked) => tracked.0.run_tracked(requests, tracked.1).await,
@@ -170,7 +170,7 @@ impl Step {
 
     fn run_muted(self, requests: Requests) -> BoxFuture<Reply> {
         Box::pin(async move {
-            self.run_rare(requests).await;
+            requests.run_step(self).await;
             NOTHING
         })
     }
@@ -214,16 +214,17 @@ impl Step {
 }
 
 impl Requests {
-    /// Executes a script.
-    async fn run_script(&self, script: Box<ScriptStep>, caller: Caller) -> Reply {
+    /// Executes a script. With `may_be_update`, a script that declares one key is first tried as a request on that key.
+    pub(super) async fn run_script(
+        &self,
+        script: Box<ScriptStep>,
+        caller: Caller,
+        may_be_update: bool,
+    ) -> Reply {
         if let Err(reply) = self.find_script(&script).await {
             return reply;
         }
-        let is_joining = script
-            .keys
-            .first()
-            .is_some_and(|it| self.joins_transactions(it, !script.is_read_only));
-        if !is_joining && let Some((key, call)) = script.call() {
+        if may_be_update && let Some((key, call)) = script.call() {
             let (key, function) = (key.clone(), KeyFunction::single(call, caller));
             let reply = if !function.is_write() {
                 self.read(key, function).await
@@ -245,12 +246,7 @@ impl Requests {
 
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
     /// reads the value again after it has written all earlier replies.
-    pub(super) async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
-        if self.joins_transactions(&key, command.op().is_write())
-            && let Some(reply) = Box::pin(self.join_plain(&key, &command, form)).await
-        {
-            return reply;
-        }
+    async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
         let again = matches!(command, Command::Get).then(|| key.clone());
         let reply = match self.ask(key, command).await {
             Ok(done) => form.reply(done),
@@ -270,13 +266,7 @@ impl Requests {
         }
     }
 
-    pub(super) async fn delete_one(&self, key: Key) -> Reply {
-        if self.joins_transactions(&key, true)
-            && let Some(reply) =
-                Box::pin(self.join_plain(&key, &Command::Delete, Form::Found)).await
-        {
-            return reply;
-        }
+    async fn delete_one(&self, key: Key) -> Reply {
         self.delete(key)
             .await
             .map_or_else(|refusal| refused(&refusal), |done| Form::Found.reply(done))
@@ -309,11 +299,6 @@ impl Requests {
         key: Key,
         function: KeyFunction,
     ) -> Reply {
-        if self.joins_transactions(&key, true)
-            && let Some(replies) = self.join_function(&key, &function).await
-        {
-            return Reply::Array(replies);
-        }
         let (mut function, mut replies) = (Arc::new(function), Vec::new());
         loop {
             let next = self.change_together(key.clone(), Arc::clone(&function));

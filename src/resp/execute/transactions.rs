@@ -4,12 +4,13 @@
 //! from the key's value in one atomic update. All other transactions read their keys, execute their commands on these
 //! values, and commit the changes.
 //!
+//! - `path`: chooses how a transaction is executed.
 //! - `run`: executes the commands once. `group`: runs several transactions. `long_run`: does so on a separate thread.
 //!   `attempt`: reads, runs and commits. `unfinished`: why it can fail. `retries`: repeats attempts.
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
-//!   `joined`: commands on one key that join them. `gather`: waits for the clients of the next group.
+//!   `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
-//! - `deletes`: commits a script that deletes very many keys. `per_key`: commits while a member runs an older release.
+//! - `deletes`: commits a script that deletes very many keys.
 
 mod attempt;
 mod deletes;
@@ -17,10 +18,9 @@ mod encoding;
 mod gather;
 mod group;
 mod jobs;
-mod joined;
 mod long_run;
 mod outbox;
-mod per_key;
+pub(super) mod path;
 mod retries;
 pub(super) mod run;
 mod schedule;
@@ -28,10 +28,11 @@ pub(in crate::resp) mod scheduler;
 mod sequencer;
 mod unfinished;
 
-use std::{collections::HashMap, sync::Arc};
+use std::sync::Arc;
 
 use futures_util::future::join_all;
 
+use self::path::{KeyGroups, Path};
 use super::{
     absent_watches::State,
     reply_order::ReplyPlace,
@@ -39,7 +40,6 @@ use super::{
     scripts::ScriptStep,
 };
 use crate::{
-    config::Isolation,
     coordinator::{Command, Coordinator},
     frontend::ApiError,
     key::{Database, Key},
@@ -138,36 +138,6 @@ pub(in crate::resp) struct Transaction {
 }
 
 impl Transaction {
-    /// Groups the indexes of the commands by key, if each key can be handled on its own.
-    ///
-    /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
-    /// key is the only key that the commands use.
-    fn by_key(&self) -> Option<Vec<(&Key, Vec<usize>)>> {
-        let mut places: HashMap<&Key, usize> = HashMap::new();
-        let mut groups: Vec<(&Key, Vec<usize>)> = Vec::new();
-        for (place, item) in self.items.iter().enumerate() {
-            let key = match item {
-                Item::Answer(_) => continue,
-                Item::Call(keys, _) => match &keys[..] {
-                    [key] => key,
-                    _ => return None,
-                },
-                Item::Plain(..) | Item::Ask(..) | Item::Script(_) => return None,
-            };
-            let group = *places.entry(key).or_insert_with(|| {
-                groups.push((key, Vec::new()));
-                groups.len() - 1
-            });
-            groups[group].1.push(place);
-        }
-        let is_independent = match (&self.watched[..], &groups[..]) {
-            ([], _) => true,
-            ([watched], [(key, _)]) => watched.key == **key,
-            _ => false,
-        };
-        is_independent.then_some(groups)
-    }
-
     /// The key, if there is only one.
     pub(in crate::resp) fn single_key(&self) -> Option<&Key> {
         let first = self.declared_keys().next()?;
@@ -194,11 +164,11 @@ impl Transaction {
         self.items.iter().any(Item::may_write)
     }
 
-    pub(super) fn needs_watch_check(&self, coordinator: &Coordinator) -> bool {
+    fn needs_watch_check(&self, coordinator: &Coordinator) -> bool {
         (self.watched.iter()).any(|it| it.state.needs_check(coordinator.now_millis()))
     }
 
-    pub(super) fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
+    fn scripts(&self) -> impl Iterator<Item = &ScriptStep> {
         self.items.iter().filter_map(|item| match item {
             Item::Script(script) => Some(&**script),
             _ => None,
@@ -286,25 +256,22 @@ impl Requests {
     }
 
     async fn transact_without_messages(&self, transaction: Transaction) -> Reply {
-        if transaction.is_exec {
-            let is_question = |item: &Item| matches!(item, Item::Ask(..));
-            if transaction.items.iter().any(is_question) {
-                return Box::pin(self.transact_in_parts(transaction)).await;
-            }
-            let is_alone = |key| !self.joins_transactions(key, transaction.may_write());
-            let is_per_key = transaction.single_key().is_some_and(is_alone)
-                || self.route.isolation() == Isolation::PerKey;
-            if is_per_key && let Some(groups) = transaction.by_key() {
-                return self.transact_by_key(&transaction, groups).await;
-            }
-        }
+        let is_unleased = match self.route.path_of(&transaction, false, self.arrived) {
+            Path::InParts => return Box::pin(self.transact_in_parts(transaction)).await,
+            Path::ByKey(groups) => return self.transact_by_key(&transaction, groups).await,
+            Path::Unleased => true,
+            Path::SingleOwner | Path::Scheduled => false,
+        };
         // The transaction may run together with those of other connections, so it must not wait for this one.
         let combined = Self {
             place: ReplyPlace::Combined,
             ..self.clone()
         };
-        self.route
-            .counted(combined.transact_on_several_keys(transaction).await)
+        self.route.counted(
+            combined
+                .transact_on_several_keys(transaction, is_unleased)
+                .await,
+        )
     }
 
     /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
@@ -346,11 +313,7 @@ impl Requests {
     }
 
     /// Executes the commands on each key as one atomic update of that key.
-    async fn transact_by_key(
-        &self,
-        transaction: &Transaction,
-        groups: Vec<(&Key, Vec<usize>)>,
-    ) -> Reply {
+    async fn transact_by_key(&self, transaction: &Transaction, groups: KeyGroups<'_>) -> Reply {
         // If WATCH could not read a key, the transaction is aborted.
         if transaction.watched.iter().any(|it| it.state().is_none()) {
             return Reply::NullArray;

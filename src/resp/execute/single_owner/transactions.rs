@@ -8,7 +8,8 @@ use crate::{
             requests::Route,
             transaction_limits::{SINGLE_OWNER_KEYS_MAX, SINGLE_OWNER_RUNS_MAX},
             transactions::{
-                Item, Transaction,
+                Transaction,
+                path::Path,
                 run::{check_limits, run},
             },
         },
@@ -24,15 +25,9 @@ impl Route {
         owner: &SingleOwner<'_>,
         transaction: &Transaction,
     ) -> Option<Reply> {
-        let is_question = |item: &Item| matches!(item, Item::Ask(..));
-        if transaction.items.len() > SINGLE_OWNER_KEYS_MAX
-            || transaction.caller.has_events
-            || transaction.needs_watch_check(&self.guard.coordinator)
-            || transaction.items.iter().any(is_question)
-            || !transaction.scripts().all(|script| script.is_known())
-        {
+        let Path::SingleOwner = self.path_of(transaction, true, owner.began()) else {
             return None;
-        }
+        };
         let mut state = self.begin_state(transaction, [transaction].into_iter());
         for _ in 0..SINGLE_OWNER_RUNS_MAX {
             let workspace = &mut state.workspace;

@@ -3,7 +3,10 @@
 mod reads;
 mod tracking;
 
-use std::{collections::HashMap, sync::Arc};
+use std::{
+    collections::{HashMap, HashSet},
+    sync::Arc,
+};
 
 use super::{
     deletes,
@@ -13,7 +16,7 @@ use super::{
 };
 use crate::{
     coordinator::{
-        Leases,
+        Leases, PerKeyCommit,
         transaction::{self, Locking, Need, TransactionOptions},
     },
     event::Event,
@@ -31,6 +34,7 @@ use crate::{
         wire::fault::Fault,
     },
     sync::lock,
+    telemetry::Op,
     version::Version,
 };
 
@@ -267,29 +271,43 @@ impl<'a> Attempt<'a> {
             self.plan.keys = workspace.known_keys();
         }
 
-        if let Some(leases) = &self.per_key {
-            if !workspace.has_changes(may_write) {
-                return Ok(());
-            }
-            let shrinking = workspace.shrinking_keys().cloned().collect();
-            let keys = workspace.take_keys(may_write);
-            if !(has_scripts && deletes::needs_parts(&keys)) {
-                return self
-                    .requests
-                    .commit_per_key(self.group.first(), (keys, shrinking), leases)
-                    .await;
-            }
-            self.requests.delete_in_parts(keys).await?;
-            return Ok(());
-        }
+        let shrinking = match self.per_key {
+            Some(_) if !workspace.has_changes(may_write) => return Ok(()),
+            Some(_) => workspace.shrinking_keys().cloned().collect(),
+            None => HashSet::new(),
+        };
         let keys = workspace.take_keys(may_write);
         if has_scripts && deletes::needs_parts(&keys) {
-            self.transaction.confirm(&keys).await?;
-            self.transaction.release_leases();
+            if self.per_key.is_none() {
+                self.transaction.confirm(&keys).await?;
+                self.transaction.release_leases();
+            }
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;
             return Ok(());
         }
-        Ok(self.transaction.commit(keys).await?)
+        let Some(leases) = &self.per_key else {
+            return Ok(self.transaction.commit(keys).await?);
+        };
+        let (renewed, tracked) = (
+            self.requests.with_new_deadline(),
+            &self.requests.route.tracked,
+        );
+        let commit = PerKeyCommit {
+            keys,
+            watched: self
+                .group
+                .first()
+                .watched
+                .iter()
+                .map(|it| &it.key)
+                .collect(),
+            shrinking,
+            timeout: renewed
+                .deadline(Op::Update)?
+                .saturating_sub(renewed.arrived),
+            on_result: &|key, done| tracked.iter().for_each(|it| it.note_written(key, done)),
+        };
+        Ok(leases.commit(commit).await?)
     }
 
     /// An aborted attempt gives keys new versions without changing them. This must not fail the next one.

@@ -39,8 +39,13 @@ pub(super) enum Ended {
 }
 
 impl Requests {
-    /// Executes a transaction that needs the values of several keys at once.
-    pub(super) async fn transact_on_several_keys(&self, transaction: Transaction) -> Reply {
+    /// Executes a transaction that needs the values of several keys at once. With `is_unleased`, it first tries to read
+    /// them without leases.
+    pub(super) async fn transact_on_several_keys(
+        &self,
+        transaction: Transaction,
+        is_unleased: bool,
+    ) -> Reply {
         let mut unknown_scripts = Vec::new();
         for (place, item) in transaction.items.iter().enumerate() {
             if let Item::Script(script) = item
@@ -49,10 +54,6 @@ impl Requests {
                 unknown_scripts.push((place, reply));
             }
         }
-        let needs_no_leases = !transaction.may_write()
-            && !transaction
-                .declared_keys()
-                .any(|it| self.joins_transactions(it, false));
         let part = Arc::new(Part {
             members: vec![Member {
                 transaction,
@@ -62,7 +63,7 @@ impl Requests {
             wants_changed_keys: false,
         });
         let mut results = None;
-        if needs_no_leases {
+        if is_unleased {
             results = Box::pin(self.read_without_leases(&part)).await;
         }
         let Results {

@@ -48,4 +48,23 @@ impl Coordinator {
     pub fn supports_proposals(&self) -> bool {
         Feature::Proposals.is_supported_by_offline_members_too(&self.view.borrow())
     }
+
+    /// Whether one operation may read several keys.
+    pub(in crate::coordinator) fn supports_grouped_reads(&self) -> bool {
+        Feature::Reads.is_supported_by_offline_members_too(&self.view.borrow())
+    }
+
+    /// Whether all members report the hints that they keep.
+    pub(in crate::coordinator) fn supports_local_reads(&self) -> bool {
+        Feature::ReplicaSets.is_supported_by_all(&self.view.borrow())
+    }
+
+    /// Whether owners support reads that do not count as an access.
+    pub(in crate::coordinator) fn supports_peeks(&self) -> bool {
+        Feature::Console.is_supported_by_all(&self.view.borrow())
+    }
+
+    pub(super) fn supports_tombstone_limit(&self) -> bool {
+        Feature::Seals.is_supported_by_offline_members_too(&self.view.borrow())
+    }
 }

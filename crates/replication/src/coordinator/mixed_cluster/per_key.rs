@@ -1,142 +1,252 @@
-//! Transactions that store their keys one by one. Nodes use them while a member runs a release without intents.
-//!
-//! Such a transaction leases its keys before it reads them. Owners then refuse other atomic updates of these keys, so the
-//! transaction rarely finds a conflict after it has stored some of its changes. These leases can expire and do not stop
-//! plain writes (Set and Delete), so each change still checks that the key has the version that the transaction read.
+//! Stores the changes of a transaction one by one, while a member runs a release without intents. Each change is an atomic
+//! update that checks whether its key is still as it was read.
 
-use std::sync::Arc;
+use std::{collections::HashSet, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::future::join_all;
 
+use super::leases::Leases;
 use crate::{
-    clock::Monotonic,
-    coordinator::{
-        Attempt, Coordinator,
-        exchange::recorder::Recorder,
-        plain::pauses::LEASE_PAUSE,
-        request::{CommandResult, RequestError, RequestOptions},
-        update::rounds::PrepareResult,
-    },
+    coordinator::{CommandResult, RequestError, RequestOptions, transaction::TransactionKey},
     key::Key,
-    operation::{Lease, Projection},
-    telemetry::Op,
-    update::{Change, Condition, Expiry, Function, NotUpdated, Update, UpdateError},
+    update::{Effect, Function, Input, NewValue},
+    version::Version,
 };
 
-/// Maximum number of leases of one transaction. Further keys are not leased.
-const LEASES_MAX: usize = 256;
-/// How long a transaction waits for a lease, including the wait for an update of the key that is in progress. This is
-/// half the time after which owners let a lease expire.
-const ACQUIRE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
+/// Maximum number of changes that are stored concurrently.
+const CONCURRENT_CHANGES: usize = 64;
+/// The reply of a [`ConditionalChange`] whose key is still as it was read.
+const STORED: Bytes = Bytes::from_static(b"stored");
 
-/// The leases of one attempt of a transaction. Dropping this value releases them.
-pub struct Leases<'a> {
-    coordinator: &'a Coordinator,
-    /// Identifies the transaction to the owners. `None` while a member of the cluster runs an older release of
-    /// shard-cache that does not support leases.
-    lease: Option<Lease>,
-    /// The keys whose owners were asked for a lease.
-    keys: Vec<Key>,
+/// The changes of a transaction.
+pub struct PerKeyCommit<'a> {
+    pub keys: Vec<TransactionKey>,
+    pub watched: HashSet<&'a Key>,
+    /// The keys whose values become shorter.
+    pub shrinking: HashSet<Key>,
+    /// The timeout of each change.
+    pub timeout: Duration,
+    /// Is called with the result of each change.
+    pub on_result: &'a (dyn Fn(&Key, &CommandResult) + Sync),
 }
 
-impl Coordinator {
-    /// Starts an attempt of a transaction. No keys are leased yet.
-    #[must_use]
-    pub fn leases(&self) -> Leases<'_> {
-        Leases {
-            coordinator: self,
-            lease: self.new_lease(),
-            keys: Vec::new(),
+/// Why not all changes were stored.
+#[derive(Debug)]
+pub enum NotStored {
+    /// Another client has changed a key. No change that a client could see was stored.
+    Conflict,
+    /// The first change has failed.
+    Failed(RequestError),
+    /// A later change has failed or has had a conflict.
+    Partly,
+}
+
+/// A key as the transaction has read it.
+#[derive(Clone, Copy, Debug)]
+struct KeyState {
+    newest: Option<Version>,
+    has_value: bool,
+}
+
+/// An atomic update that stores `new` only if the key is still in the state `read`.
+#[derive(Debug)]
+struct ConditionalChange {
+    read: KeyState,
+    is_watched: bool,
+    /// The value to store. Its expiry is in hybrid time.
+    new: NewValue,
+    keeps_expiry: bool,
+}
+
+impl Function for ConditionalChange {
+    fn apply(&self, input: &Input<'_>) -> Effect {
+        let has_value = input.value.is_some();
+        // If the key is not watched, two differences from the read are no conflict: the value has expired, or the
+        // absent key was created and deleted again.
+        let is_equivalent =
+            !has_value && (!self.read.has_value || input.newest == self.read.newest);
+        // The owners that were read had evicted the value, but another owner still has it. The transaction replaces it.
+        let was_evicted =
+            !self.read.has_value && input.newest.is_some() && input.newest <= self.read.newest;
+        let is_unchanged = input.newest <= self.read.newest && has_value == self.read.has_value;
+        if !(is_unchanged || was_evicted || is_equivalent && !self.is_watched) {
+            return Effect {
+                new: None,
+                reply: Bytes::new(),
+            };
+        }
+        let kept = input.expires_at.filter(|_| self.keeps_expiry);
+        let new = NewValue {
+            value: self.new.value.clone(),
+            expires_at: kept.or(self.new.expires_at),
+        };
+        Effect {
+            new: Some(new),
+            reply: STORED,
         }
     }
 
-    /// Asks the owners of a key for its lease. Returns `false` only if another transaction holds the lease.
-    async fn acquire(&self, key: &Key, lease: &Lease, options: RequestOptions) -> bool {
-        let recorder = Recorder::off(self);
-        while let Ok(placement) = self.placement(key) {
-            let attempt = Attempt {
-                lease: Some(lease),
-                ..Attempt::new(&placement, key, options, &recorder)
-            };
-            let requirement = self.prepare_requirement(&placement);
-            match self
-                .prepare_round(attempt, requirement, Projection::Version)
-                .await
-            {
-                Ok(PrepareResult::Leased) => return false,
-                // An update of the key is in progress, so wait for it to finish. The owners have recorded the lease and
-                // refuse new updates.
-                Ok(PrepareResult::Refused(_)) if self.clock.monotonic() < options.deadline => {
-                    self.clock.sleep(LEASE_PAUSE).await;
-                }
-                Ok(_) | Err(_) => break,
-            }
-        }
-        true
+    /// [`Leases::update`] never forwards the change to another node, so it needs no encoding.
+    fn encode(&self) -> Bytes {
+        Bytes::new()
+    }
+
+    fn payload_bytes(&self) -> usize {
+        self.new.value.as_ref().map_or(0, crate::store::Value::size)
     }
 }
 
 impl Leases<'_> {
-    /// Leases the keys, up to a total of `LEASES_MAX` for the transaction. Returns `false` if another transaction holds
-    /// the lease of one of them.
-    pub async fn acquire(&mut self, keys: &[Key]) -> bool {
-        let Some(lease) = &self.lease else {
-            return true;
-        };
-        let (coordinator, first) = (self.coordinator, self.keys.len());
-        self.keys
-            .extend(keys.iter().take(LEASES_MAX - first).cloned());
-        let now = coordinator.clock.monotonic();
-        let options = RequestOptions::quorum(now, now + ACQUIRE_TIMEOUT);
-        let requests = self.keys[first..]
-            .iter()
-            .map(|key| coordinator.acquire(key, lease, options));
-        join_all(requests)
-            .await
-            .into_iter()
-            .all(|is_granted| is_granted)
-    }
-
-    /// Updates a key for the transaction, with this node as the coordinator.
-    ///
-    /// Bypasses the queue in which other atomic updates of the key wait. Queued updates may be waiting for this lease,
-    /// so waiting behind them would block the transaction until the lease expires.
+    /// Stores the changes of a transaction.
     ///
     /// # Errors
-    /// [`RequestError`]
-    pub async fn update(
+    /// [`NotStored`]
+    pub async fn commit(&self, mut commit: PerKeyCommit<'_>) -> Result<(), NotStored> {
+        let (keys, commit) = (std::mem::take(&mut commit.keys), &commit);
+        let changes = keys.into_iter().filter_map(
+            |TransactionKey {
+                 key,
+                 observed,
+                 change,
+                 ..
+             }| {
+                let change = change?;
+                let (value, expires_at) = change.content.unzip();
+                let change = ConditionalChange {
+                    read: KeyState {
+                        newest: observed.version,
+                        has_value: observed.has_value,
+                    },
+                    is_watched: commit.watched.contains(&key),
+                    new: NewValue {
+                        value,
+                        expires_at: expires_at.flatten(),
+                    },
+                    keeps_expiry: change.keeps_expiry,
+                };
+                Some((key, Arc::new(change)))
+            },
+        );
+        // These tombstones only supersede evicted values, so the transaction can start again after them.
+        let (tombstones, mut changes): (Vec<_>, Vec<_>) =
+            changes.partition(|(_, it)| !it.read.has_value && it.new.value.is_none());
+        for some in tombstones.chunks(CONCURRENT_CHANGES) {
+            for is_stored in join_all(some.iter().map(|it| self.store(it, commit))).await {
+                if !is_stored.map_err(NotStored::Failed)? {
+                    return Err(NotStored::Conflict);
+                }
+            }
+        }
+        // Values that shrink are stored last. If LMOVE or RENAME fails between its two changes, the moved data is then
+        // in both keys instead of being lost.
+        changes.sort_by_key(|(key, _)| commit.shrinking.contains(key));
+        let Some((first, others)) = changes.split_first() else {
+            return Ok(());
+        };
+        // If the first change has a conflict, nothing is stored yet, so the transaction can start again.
+        if !self.store(first, commit).await.map_err(NotStored::Failed)? {
+            return Err(NotStored::Conflict);
+        }
+        for some in others.chunks(CONCURRENT_CHANGES) {
+            let outcomes = join_all(some.iter().map(|change| self.store(change, commit))).await;
+            if !outcomes.iter().all(|outcome| matches!(outcome, Ok(true))) {
+                return Err(NotStored::Partly);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns whether the change was stored. It was not if the key has changed since it was read.
+    async fn store(
         &self,
-        key: &Key,
-        function: Arc<dyn Function>,
-        options: RequestOptions,
-    ) -> Result<CommandResult, RequestError> {
-        let coordinator = self.coordinator;
-        let update = Update {
-            condition: Condition::Always,
-            change: Change::Function(function),
-            expiry: Expiry::Keep(None),
-        };
-        let outcome = if coordinator.supports_updates() {
-            coordinator
-                .update_directly(key, update, options, self.lease.as_ref(), None)
-                .await
-        } else {
-            Err(UpdateError::NotApplied(NotUpdated::OldMember))
-        };
-        let result = outcome
-            .map(|it| coordinator.done(it))
-            .map_err(RequestError::from);
-        coordinator.count(Op::Update, &result, options);
-        result
+        (key, change): &(Key, Arc<ConditionalChange>),
+        commit: &PerKeyCommit<'_>,
+    ) -> Result<bool, RequestError> {
+        let now = self.coordinator.clock.monotonic();
+        let options = RequestOptions::quorum(now, now + commit.timeout);
+        let done = self.update(key, Arc::clone(change) as _, options).await?;
+        (commit.on_result)(key, &done);
+        Ok(done.updated.and_then(|updated| updated.reply) == Some(STORED))
     }
 }
 
-impl Drop for Leases<'_> {
-    fn drop(&mut self) {
-        if let Some(lease) = self.lease {
-            for key in &self.keys {
-                self.coordinator.release(key, lease);
-            }
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{
+        store::{Form, Value},
+        version::Stamp,
+    };
+
+    /// A key with the newest version `number`, or without a known version if it is 0.
+    fn state(number: u64, has_value: bool) -> KeyState {
+        let newest = (number > 0).then(|| Version::new(Stamp::from_raw(number), 1));
+        KeyState { newest, has_value }
+    }
+
+    fn is_stored(read: KeyState, present: KeyState, is_watched: bool) -> bool {
+        let value = Value::Flat {
+            bytes: Bytes::from_static(b"v"),
+            form: Form::Text,
+        };
+        let change = ConditionalChange {
+            read,
+            is_watched,
+            new: NewValue {
+                value: Some(value.clone()),
+                expires_at: None,
+            },
+            keeps_expiry: false,
+        };
+        let input = Input {
+            value: present.has_value.then_some(&value),
+            expires_at: None,
+            newest: present.newest,
+            mark_millis: 0,
+            now_millis: 0,
+            limits: Default::default(),
+        };
+        change.apply(&input).new.is_some()
+    }
+
+    #[test]
+    fn a_change_is_stored_only_if_its_key_is_as_it_was_read() {
+        for (what, read, present, expected) in [
+            ("unchanged", state(1, true), state(1, true), (true, true)),
+            (
+                "still absent",
+                state(0, false),
+                state(0, false),
+                (true, true),
+            ),
+            (
+                "overwritten",
+                state(1, true),
+                state(2, true),
+                (false, false),
+            ),
+            ("deleted", state(1, true), state(2, false), (false, false)),
+            ("created", state(0, false), state(2, true), (false, false)),
+            (
+                "evicted elsewhere",
+                state(1, false),
+                state(1, true),
+                (true, true),
+            ),
+            ("expired", state(1, true), state(1, false), (true, false)),
+            (
+                "created and deleted",
+                state(0, false),
+                state(2, false),
+                (true, false),
+            ),
+        ] {
+            let stored = (
+                is_stored(read, present, false),
+                is_stored(read, present, true),
+            );
+            assert_eq!(stored, expected, "{what}: without and with WATCH");
         }
     }
 }

@@ -3,7 +3,6 @@
 use crate::{
     coordinator::{Coordinator, request::OUT_OF_MEMORY},
     operation::{Failure, OperationReply, ReadReply, RecordReply},
-    protocol::Feature,
     update::{NotUpdated, UpdateError, UpdateOutcome},
 };
 
@@ -39,7 +38,7 @@ impl Coordinator {
             let is_unsupported = match result {
                 Err(OUT_OF_MEMORY) => !self.supports_out_of_memory(),
                 Err(UpdateError::NotApplied(NotUpdated::TombstonesFull)) => {
-                    !Feature::Seals.is_supported_by_offline_members_too(&self.view.borrow())
+                    !self.supports_tombstone_limit()
                 }
                 Ok(_) | Err(_) => false,
             };

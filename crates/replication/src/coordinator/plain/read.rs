@@ -36,7 +36,6 @@ use crate::{
     },
     key::Key,
     operation::{Failure, Kind, Operation, Projection},
-    protocol::Feature,
     store::{Body, Record},
     telemetry::HedgeOutcome,
     update::{Function, NotUpdated},
@@ -871,8 +870,7 @@ impl Coordinator {
                 key: key.clone(),
                 projection,
                 is_explained: options.detail.is_explained(),
-                is_peek: options.detail.is_peek()
-                    && Feature::Console.is_supported_by_all(&self.view.borrow()),
+                is_peek: options.detail.is_peek() && self.supports_peeks(),
                 avoids_transactions: attempt.avoids_transactions,
                 ballot: attempt.ballot.copied(),
                 wants_receipts: attempt.ballot.is_some_and(|it| it.is_ballot()),

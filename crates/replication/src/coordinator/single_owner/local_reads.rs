@@ -19,7 +19,6 @@ use crate::{
     },
     key::{Key, Slot},
     operation::Projection,
-    protocol::Feature,
     ring::{RingMember, slot_snapshot::SlotSnapshot},
     slot_set::SlotSet,
     store::Lookup,
@@ -216,7 +215,7 @@ impl Coordinator {
         loop {
             let now = self.clock.monotonic();
             // This node was paused, or older members do not report their hints.
-            if now >= until || !Feature::ReplicaSets.is_supported_by_all(&self.view.borrow()) {
+            if now >= until || !self.supports_local_reads() {
                 self.map.backlog.begin_epoch();
             }
             quorums.follow(self.map.snapshot.load(), self);

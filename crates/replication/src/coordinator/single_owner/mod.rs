@@ -9,7 +9,7 @@ mod transactions;
 use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
 
 use crate::{
-    clock::Now,
+    clock::{Monotonic, Now},
     coordinator::{
         Attempt, Coordinator, PROMPT_RECORD,
         exchange::{pending::Token, recorder::Recorder, to_write},
@@ -266,6 +266,11 @@ impl SingleOwner<'_> {
     #[inline]
     pub(super) fn owns(&self, key: &Key) -> bool {
         self.owns_all || self.coordinator.is_single_owner(key) && !self.coordinator.fences.has(key)
+    }
+
+    /// The time at which this `SingleOwner` was created.
+    pub const fn began(&self) -> Monotonic {
+        self.now.monotonic
     }
 
     /// The time since this `SingleOwner` was created.

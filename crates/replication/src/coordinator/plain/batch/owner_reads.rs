@@ -7,7 +7,6 @@ use super::{Dispatch, group_capacity};
 use crate::{
     coordinator::exchange::read_batch::{Place, ReadBatch},
     operation::{BATCH_KEYS_MAX, KeyRead, Kind, Operation},
-    protocol::Feature,
 };
 
 /// If the keys for a peer have more bytes together, each gets its own operation, so that all fit into messages.
@@ -55,8 +54,7 @@ impl OwnerReads {
     /// Executes the reads of this node's own copies, and adds the others to `dispatch`.
     pub(super) fn finish(mut self, batch: &mut ReadBatch, dispatch: &mut Dispatch<'_>) {
         let (coordinator, now) = (dispatch.coordinator, dispatch.now);
-        let is_supported =
-            Feature::Reads.is_supported_by_offline_members_too(&coordinator.view.borrow());
+        let is_supported = coordinator.supports_grouped_reads();
         for group in &mut self.groups {
             let (owner, reads) = (group.owner, std::mem::take(&mut group.reads));
             let key_bytes = || reads.iter().map(|it| it.key.bytes().len()).sum::<usize>();

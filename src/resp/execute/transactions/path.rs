@@ -1,0 +1,115 @@
+//! Chooses the *path* of a transaction: the way in which the node executes it.
+
+use std::collections::HashMap;
+
+use super::{Item, Transaction};
+use crate::{
+    clock::Monotonic,
+    config::Isolation,
+    key::Key,
+    resp::execute::{requests::Route, transaction_limits::SINGLE_OWNER_KEYS_MAX},
+};
+
+/// Each key of a transaction, with the indexes of its commands.
+pub(super) type KeyGroups<'a> = Vec<(&'a Key, Vec<usize>)>;
+
+pub(in crate::resp::execute) enum Path<'a> {
+    /// Synchronously on the store, because only this node owns the keys.
+    SingleOwner,
+    /// The transaction has questions, such as KEYS. The commands between two questions are a transaction of their own.
+    InParts,
+    /// The commands on each key are one atomic update of that key.
+    ByKey(KeyGroups<'a>),
+    /// The transaction only reads, and takes no leases. If its keys keep changing, it is scheduled.
+    Unleased,
+    /// The transaction waits for its keys, and is committed in a group, by this node or by the sequencer.
+    Scheduled,
+}
+
+impl Route {
+    /// `is_single_owner` is whether the caller can take [`Path::SingleOwner`].
+    #[inline]
+    pub(in crate::resp::execute) fn path_of<'a>(
+        &self,
+        transaction: &'a Transaction,
+        is_single_owner: bool,
+        now: Monotonic,
+    ) -> Path<'a> {
+        let is_question = |item: &Item| matches!(item, Item::Ask(..));
+        if transaction.items.iter().any(is_question) {
+            return Path::InParts;
+        }
+        if is_single_owner
+            && transaction.items.len() <= SINGLE_OWNER_KEYS_MAX
+            && !transaction.caller.has_events
+            && !transaction.needs_watch_check(&self.guard.coordinator)
+            && transaction.scripts().all(|script| script.is_known())
+        {
+            return Path::SingleOwner;
+        }
+        let may_write = transaction.may_write();
+        let is_contended = |key| self.joins_transactions(key, may_write, now);
+        let is_by_key = || match transaction.single_key() {
+            Some(key) => !is_contended(key),
+            None => self.isolation() == Isolation::PerKey,
+        };
+        if transaction.is_exec
+            && is_by_key()
+            && let Some(groups) = transaction.by_key()
+        {
+            Path::ByKey(groups)
+        } else if may_write || transaction.declared_keys().any(is_contended) {
+            Path::Scheduled
+        } else {
+            Path::Unleased
+        }
+    }
+
+    /// Whether other transactions use this key. A command on it then joins their next group, instead of competing with it.
+    #[inline]
+    pub(in crate::resp) fn joins_transactions(
+        &self,
+        key: &Key,
+        is_write: bool,
+        now: Monotonic,
+    ) -> bool {
+        let (coordinator, hash) = (&self.guard.coordinator, key.hash());
+        (coordinator.is_sequenced(hash, now) || self.port.transactions.holds_up(hash, is_write))
+            && self.tracked.is_none()
+            && self.absent_watches.is_empty()
+            && coordinator.supports_proposals()
+            && !coordinator.is_single_owner(key)
+    }
+}
+
+impl Transaction {
+    /// Groups the indexes of the commands by key, if each key can be handled on its own.
+    ///
+    /// That requires that each command has one key. It also requires that no key is watched, or that the only watched
+    /// key is the only key that the commands use.
+    fn by_key(&self) -> Option<KeyGroups<'_>> {
+        let mut places: HashMap<&Key, usize> = HashMap::new();
+        let mut groups: KeyGroups<'_> = Vec::new();
+        for (place, item) in self.items.iter().enumerate() {
+            let key = match item {
+                Item::Answer(_) => continue,
+                Item::Call(keys, _) => match &keys[..] {
+                    [key] => key,
+                    _ => return None,
+                },
+                Item::Plain(..) | Item::Ask(..) | Item::Script(_) => return None,
+            };
+            let group = *places.entry(key).or_insert_with(|| {
+                groups.push((key, Vec::new()));
+                groups.len() - 1
+            });
+            groups[group].1.push(place);
+        }
+        let is_independent = match (&self.watched[..], &groups[..]) {
+            ([], _) => true,
+            ([watched], [(key, _)]) => watched.key == **key,
+            _ => false,
+        };
+        is_independent.then_some(groups)
+    }
+}
