@@ -18,7 +18,6 @@ Nodes = list[launcher.Node]
 Load = Callable[[Nodes], int]
 KEYS = 2000
 REQUESTS = 19_200
-MSET_REQUESTS = REQUESTS // 10
 PR_GET_AUXV = (0x41555856).to_bytes(4, sys.byteorder)
 WRAPPER = '#!/bin/sh\nexec valgrind -q --tool=callgrind --callgrind-out-file=/dev/null "${0%/*}/node" "$@"\n'
 # Valgrind makes nodes fifty times slower, which must not look like a failure or like overload.
@@ -63,12 +62,17 @@ def pipelined(command: Command, nodes: Nodes, requests: int = REQUESTS) -> int:
     return requests
 
 
+def pipelined_mset(nodes: Nodes) -> int:
+    # On several nodes, each MSET is a transaction, which takes much longer.
+    return pipelined(MSET, nodes, REQUESTS if len(nodes) == 1 else REQUESTS // 10)
+
+
 def loads(generator: str) -> dict[str, Load]:
     """The loads by name. `generator` is the binary that sends the gRPC requests."""
     found: dict[str, Load] = {f"gRPC {shape}": functools.partial(over_grpc, generator, shape) for shape in ("set", "get")}
     for command in (SET, GET, HSET, INCR, PFADD, PFCOUNT):
         found[f"pipelined {command[0]}"] = functools.partial(pipelined, command)
-    found["pipelined MSET of ten keys"] = functools.partial(pipelined, MSET, requests=MSET_REQUESTS)
+    found["pipelined MSET of ten keys"] = pipelined_mset
     found["pipelined SET in database 1"] = functools.partial(pipelined, ("--dbnum", "1", *SET))
     found["pipelined SET with an expiry in database 1"] = functools.partial(pipelined, ("--dbnum", "1", *SET, "EX", "600"))
     return found
