@@ -20,8 +20,8 @@ def cells(system: systems.System, count: int) -> list[str]:
     empty = resident_bytes()
     keys.fill(system, count, VALUE_BYTES)
     full = resident_bytes()
-    if (held := system.routes[0].call("DBSIZE").number) != count:
-        raise systems.RowError(f"the system holds {held} of {count} keys")
+    if any(route.info("stats")["evicted_keys"] != "0" for route in system.routes):
+        raise systems.RowError(f"{system.name} evicted keys, because the machine has too little memory")
     return [f"{empty / caches.MIB:.0f}", f"{full / caches.MIB:.0f}", f"{(full - empty) / count:.0f}"]
 
 
