@@ -50,7 +50,6 @@ def mixture(title: str, *commands: str) -> Row:
 
 
 ROWS = {
-    "get": Row("GET", pipelined(GET)),
     "set": Row("SET", pipelined(SET), goal=1.15),
     "incr": write("INCR", INCR),
     "hset": write("HSET", f"HSET hash:{{0}} field {{1}}{VALUE[client.NUMBER_BYTES:]}"),

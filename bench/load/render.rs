@@ -18,10 +18,10 @@ const UNPUBLISHED: [&str; 9] = [
     "per second, without errors",
     // Regression checks.
     "/ earlier binary",
-    // `CLUSTER.md` has these figures.
-    "CPU per quorum GET / quorum SET",
+    // `CLUSTER.md` has this figure.
     "in pairs / grouped",
     // `SCALING.md` has these.
+    "CPU per quorum GET / quorum SET",
     "6 nodes / 3 nodes",
     "cluster set 6x72",
     "six set ",
