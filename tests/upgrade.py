@@ -1,6 +1,7 @@
 #!/usr/bin/env python3
 """Tests rolling upgrades and downgrades between released versions and the current one under load. No acknowledged write may
 be lost. The scenarios are `upgrade` and `upgrade-kills` in chaos/README.md. Each runs without and with data directories.
+tests/redis/directories.py then tests which data directories survive an upgrade or a rollback of all nodes at once.
 
     upgrade.py [--binary PATH] [COMMIT...]
 
@@ -37,6 +38,8 @@ RELEASED = [
     # The node of 7eb42f2f has the same code.
     "66ba8b4d8a29597dae9f2175e1071377e2ac2b14",
 ]
+# The releases that tests/redis/directories.py tests, and their log formats.
+LOG_FORMATS = {WITHOUT_LARGE_VALUES: 1, "66ba8b4d8a29597dae9f2175e1071377e2ac2b14": 4}
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
 LOAD = ["--rate=100", "--writers=8", "--min-acked=2000", "--min-during=0.1", "--timeout=5s", "--settle=5m"]
@@ -106,6 +109,11 @@ def main() -> int:
     if WITHOUT_LARGE_VALUES in available:
         binaries = [binary_path(WITHOUT_LARGE_VALUES), arguments.binary or run.binary()]
         failed |= subprocess.run([run.ROOT / "tests" / "redis" / "upgraded.py", *binaries], check=False).returncode != 0
+    for commit in filter(LOG_FORMATS.__contains__, available):
+        print(f"data directories of {commit[:7]}:", flush=True)
+        command = [run.ROOT / "tests" / "redis" / "directories.py", f"--log-format={LOG_FORMATS[commit]}",
+                   binary_path(commit), arguments.binary or run.binary()]
+        failed |= subprocess.run(command, check=False).returncode != 0
     if failed:
         return 1
     return 0 if len(available) == len(wanted) else SKIPPED
