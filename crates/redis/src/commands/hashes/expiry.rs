@@ -45,7 +45,7 @@ pub(super) const GROUP: Group = Group {
         write("hgetex", -5, get_and_expire).options("EX PX EXAT PXAT PERSIST"),
         write("hsetex", -6, set).options("FNX FXX EX PX EXAT PXAT KEEPTTL"),
     ],
-    differences: "The last three are those of Redis 8. An expired field uses memory until the hash changes or its last field expires.",
+    differences: "The last three are those of Redis 8.",
 };
 
 /// The latest expiry, in milliseconds since the Unix epoch.
