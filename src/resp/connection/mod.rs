@@ -1,9 +1,9 @@
 //! A client connection. It executes pipelined commands and sends the replies in the order of the commands.
 //!
-//! [`path`] chooses how a command is executed, and [`start`] starts it. [`window`] limits the number of commands in flight, and
-//! [`queue`] forms batches of them. [`unread`] limits the memory for a client that
-//! sends commands without reading the replies. The node first executes such commands and buffers the replies. When the
-//! replies reach their memory limit, it buffers the commands instead, and executes them when the client reads.
+//! [`path`] chooses how a command is executed, and [`start`] starts it. [`window`] limits the number of commands in
+//! flight, and [`queue`] forms batches of them. [`unread`] limits the memory for a client that sends commands without
+//! reading the replies. The node first executes such commands and buffers the replies. When the replies reach their
+//! memory limit, it buffers the commands instead, and executes them when the client reads.
 //!
 //! A large argument or reply needs a *reservation* in the node's memory budget for data in transit
 //! (`frontend::transit`). If a read gets no reservation for its value, it drops the value. The connection reads the key
