@@ -4,6 +4,7 @@ import argparse
 import contextlib
 import os
 import pathlib
+import random
 import shutil
 import signal
 import socket
@@ -162,11 +163,19 @@ def answers(process: "subprocess.Popen[bytes]", address: Address, deadline: floa
     return False
 
 
+# The results of `free_port`. Their servers may not listen yet.
+GIVEN_PORTS: set[int] = set()
+
+
 def free_port() -> int:
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        port: int = probe.getsockname()[1]
-        return port
+    """A port below the ephemeral ones, which the kernel could give to another socket before the server listens."""
+    for port in random.sample(range(20_000, 32_000), 100):
+        with socket.socket() as probe, contextlib.suppress(OSError):
+            probe.bind(("127.0.0.1", port))
+            if port not in GIVEN_PORTS:
+                GIVEN_PORTS.add(port)
+                return port
+    raise OSError("no free port between 20000 and 32000")
 
 
 def end(process: "subprocess.Popen[bytes] | subprocess.Popen[str]") -> None:
