@@ -550,15 +550,18 @@ impl Workspace {
         })
     }
 
-    /// Removes all keys, and returns those that were read, with their changes.
+    /// Removes all keys, and returns those that were read, with their changes. Keyspace events are ordered by the version of
+    /// their write, so with events, a key that was created and deleted gets a tombstone.
     pub(in crate::resp) fn take_keys(&mut self, may_write: bool) -> Vec<TransactionKey> {
         self.places.clear();
+        let has_events = self.context.caller.has_events;
         let keys = self.keys.drain(..).zip(self.entries.drain(..));
         let read = keys
             .filter(|(state, _)| state.known.is_some())
             .map(|(state, entry)| {
-                let is_changed =
-                    state.differs_from(&entry) || may_write && state.needs_tombstone(&entry);
+                let is_changed = state.differs_from(&entry)
+                    || has_events && entry.is_changed()
+                    || may_write && state.needs_tombstone(&entry);
                 let change = is_changed.then(|| {
                     let NewValue { value, expires_at } = entry.into_stored();
                     KeyChange {
@@ -585,5 +588,37 @@ impl Workspace {
             entry.raw().map(Value::size) < state.value.as_ref().map(Value::size)
         };
         keys.filter(shrinks).map(|(state, _)| &state.key)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use shard_cache_proto::peer;
+
+    use super::*;
+    use crate::{resp::commands::entry::Life, update::ValueLimits};
+
+    /// Whether a transaction writes a key that it has created and deleted.
+    fn writes_transient_key(has_events: bool) -> bool {
+        let mut workspace = Workspace::new(Context {
+            now_millis: 0,
+            limits: ValueLimits::default(),
+            caller: Caller::decode(&peer::Function {
+                has_events,
+                ..peer::Function::default()
+            }),
+        });
+        let key = Key::new(Bytes::from_static(b"k"));
+        let place = workspace.declare(&key);
+        workspace.store(place, Need::Value, (Observed::default(), None));
+        let entry = workspace.entry(&key, Need::Value);
+        entry.set_value(Value::EMPTY, Life::Forever);
+        entry.delete();
+        workspace.take_keys(true)[0].change.is_some()
+    }
+
+    #[test]
+    fn a_key_that_was_created_and_deleted_gets_a_version_only_for_its_events() {
+        assert_eq!([false, true].map(writes_transient_key), [false, true]);
     }
 }
