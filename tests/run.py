@@ -290,7 +290,7 @@ def main() -> int:
     ]
     print(f"compiled after {time.monotonic() - began:.0f} s; running {len(parts)} parts, {PARTS_AT_A_TIME} at a time",
           flush=True)
-    passed, skipped, problems = 0, 0, []
+    passed, skipped, problems, outputs = 0, 0, [], []
     with concurrent.futures.ThreadPoolExecutor(PARTS_AT_A_TIME) as pool:
         running = {pool.submit(run_part, part): part for part in slowest_first(parts)}
         for number, done in enumerate(concurrent.futures.as_completed(running), 1):
@@ -298,10 +298,14 @@ def main() -> int:
             passed, skipped = passed + outcome.passed, skipped + outcome.skipped
             problems += [f"{part.name}: {problem}" for problem in outcome.problems]
             if outcome.problems:
-                print(f"--- output of {part.name}:\n{outcome.output}\n---")
+                output = re.sub(r"^test \S+ \.\.\. ok\n", "", outcome.output, flags=re.MULTILINE)
+                outputs.append(f"--- output of {part.name}:\n{output}\n---")
             failed = f", {len(outcome.problems)} FAILED" if outcome.problems else ""
             result = f"SKIPPED: {outcome.skip_reason}" if outcome.skip_reason else f"{outcome.passed} passed{failed}"
             print(f"{number}/{len(parts)} {part.name}: {result} ({took:.0f} s)", flush=True)
+    # The causes come last, because a CI service may keep only the end of the log.
+    for output in outputs:
+        print(output, flush=True)
     for problem in problems:
         print(f"problem: {problem}", file=sys.stderr, flush=True)
     print(f"{passed} passed, {len(problems)} failed, {skipped} skipped")
