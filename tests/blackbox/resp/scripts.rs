@@ -7,7 +7,10 @@ use crate::harness::{Cluster, LaunchOptions, Options};
 
 #[tokio::test]
 async fn refused_scripts_evict_nothing() {
+    // A release purges jemalloc before it evicts. Tests use the allocator of glibc, which needs this variable to return the
+    // memory of a script's run. It would otherwise keep that memory once for each thread.
     let node = LaunchOptions::new("filled", 1)
+        .variable("MALLOC_MMAP_THRESHOLD_", 128 << 10)
         .setting("server.resp.script_timeout", "5s")
         .setting("server.cache.max_memory", "128MiB");
     let cluster = Cluster::launch([node]).await;
