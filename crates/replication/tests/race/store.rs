@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use shard_cache_core::{
-    key::{Key, Slot},
+    key::{Key, KeyHash, Slot},
     store::{
         Applied, Body, ENTRY_OVERHEAD_BYTES, Eviction, Form, Inventory, Limits, Lookup, Record,
         SlotSet, Store, TOMBSTONE_OVERHEAD_BYTES, Value,
@@ -35,7 +35,7 @@ const SMALL: Limits = Limits {
     eviction: Eviction::All,
     policy: shard_cache_core::store::Policy::S3Fifo,
     slots: SLOTS,
-    key_hash: crate::key::KeyHash::Xxh3,
+    key_hash: KeyHash::Xxh3,
 };
 
 /// Limits of a store with one shard per slot, and memory for two entries in all.
