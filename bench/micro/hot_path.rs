@@ -11,7 +11,7 @@ use criterion::{BatchSize, Criterion, Throughput};
 use futures_util::future::join_all;
 use prost::Message as _;
 use shard_cache::{
-    coordinator::{Command, Consistency, Degrade, Detail, Request, RequestOptions, Ttl},
+    coordinator::{Command, Request, RequestOptions, Ttl},
     key::Key,
     ring::{Bootstrap, Ring, RingMember, Shape, zone::ZonedMember},
     store::{Body, Eviction, Form, Limits, Record, Store, Value},
@@ -149,7 +149,7 @@ fn ring(criterion: &mut Criterion) {
         criterion.bench_function(&format!("ring: owners among {members}"), |bencher| {
             bencher.iter(|| {
                 next = (next + 1) % keys.len();
-                let owners = ring.owners(ring.slot(&keys[next]));
+                let owners = ring.owners(keys[next].slot(shape.slots));
                 owners
                     .iter()
                     .map(|owner| owner.node_id.0)
@@ -204,10 +204,7 @@ fn operation(number: u64) -> peer::Operation {
             kind: peer::record::Kind::Bytes.into(),
             value: Bytes::from_static(VALUE),
         }),
-        write_back: false,
-        update: false,
-        base: None,
-        source: None,
+        ..peer::Write::default()
     };
     peer::Operation {
         token: number,
@@ -239,13 +236,7 @@ fn link(criterion: &mut Criterion) {
                 value: value(),
                 ttl: Ttl::Default,
             },
-            options: RequestOptions {
-                consistency: Consistency::Quorum,
-                degrade: Degrade::Refuse,
-                arrived: Duration::ZERO,
-                deadline: Duration::from_secs(1 << 30),
-                detail: Detail::ResultOnly,
-            },
+            options: RequestOptions::quorum(Duration::ZERO, Duration::from_secs(1 << 30)),
             trace: None,
         })
     };
