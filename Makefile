@@ -131,7 +131,6 @@ chaos-mutants: ## Build a node with planted bugs, and check that the chaos cases
 PLANTED = $${CARGO_TARGET_DIR:-target}/planted
 planted: # Build the node with planted bugs, without replacing ./shard-cache
 	$(call compile_sim,--features planted-bugs)
-	@# With its symbol table, this binary exceeds the size limit of an image.
 	@mkdir -p "$(PLANTED)" && strip -o "$(PLANTED)/shard-cache" "$${CARGO_TARGET_DIR:-target}/sim/shard-cache"
 
 SEED ?=

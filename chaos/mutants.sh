@@ -52,7 +52,9 @@ finish() {
 set_traps
 
 make --no-print-directory --directory "$here/.." planted
-SHARD_CACHE_IMAGE=$IMAGE SHARD_CACHE_BINARY=${CARGO_TARGET_DIR:-$here/../target}/planted/shard-cache "$here/../deploy/image.sh"
+# This binary has assertions and no link-time optimisation, so it is larger than a release.
+SHARD_CACHE_IMAGE=$IMAGE SHARD_CACHE_BINARY=${CARGO_TARGET_DIR:-$here/../target}/planted/shard-cache SHARD_CACHE_MB_MAX=80 \
+    "$here/../deploy/image.sh"
 mkdir -p "$output"
 missed=0 found=0
 while read -r bug case; do

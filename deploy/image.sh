@@ -3,12 +3,13 @@
 # The image is FROM scratch, so no image is pulled. It contains the binary, /tmp, /data, and an unprivileged user.
 #   SHARD_CACHE_IMAGE   name of the image (default shard-cache:latest)
 #   SHARD_CACHE_BINARY  path of the binary (default ./shard-cache)
+#   SHARD_CACHE_MB_MAX  size limit of the image in MB (default 40)
 set -euo pipefail
 cd "$(dirname "$0")/.."
 
 image=${SHARD_CACHE_IMAGE:-shard-cache:latest}
 binary=${SHARD_CACHE_BINARY:-./shard-cache}
-readonly bytes_max=$((40 * 1000 * 1000))
+readonly bytes_max=$((${SHARD_CACHE_MB_MAX:-40} * 1000 * 1000))
 
 fail() {
     echo "$1" >&2
