@@ -173,6 +173,7 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::PendingIntentRead, 1),
     (PlantedBug::IntentSuperseded, 2),
     (PlantedBug::ReadsNotCompared, 2),
+    (PlantedBug::NoRestart, 3),
     (PlantedBug::ResolveUnconditional, 8),
     (PlantedBug::DecisionReusedEarly, 5),
 ];
