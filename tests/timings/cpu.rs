@@ -4,8 +4,9 @@ use std::time::{Duration, Instant};
 
 use crate::harness::{
     Cluster, Options, PATIENCE,
-    callers::{callers, clients},
+    callers::{callers_until, clients},
     lookout::MemberMonitor,
+    met,
     shedding::pressure,
     until,
 };
@@ -13,8 +14,6 @@ use crate::harness::{
 /// Number of closed-loop callers. It is below a node's concurrency limit, so that the node sheds load only because of
 /// its CPU utilisation.
 const CALLERS: usize = 512;
-/// Number of successful requests between two checks of whether the node sheds load.
-const ANSWERED: usize = 1_000;
 /// Maximum time from the end of the load until the node stops shedding: twice `cpu_window`, plus 2 s for a slow
 /// machine.
 const RELEASED_WITHIN: Duration = Duration::from_secs(4);
@@ -28,15 +27,11 @@ async fn an_overloaded_node_sheds_load_and_is_not_marked_as_down() {
     let clients = clients(&cluster, CALLERS).await;
     let lookout = MemberMonitor::start(&cluster);
     let begun = Instant::now();
-    until("a node sheds", PATIENCE, async || {
-        let seen = callers(&clients, CALLERS, ANSWERED).await;
-        assert!(seen.other.is_empty(), "{:?}", seen.other);
-        match cluster[0].shed("cpu").await {
-            0 => Err(format!("{} answered", seen.admitted.len())),
-            _ => Ok(()),
-        }
-    })
-    .await;
+    let sheds = until("a node sheds", PATIENCE, async || {
+        met(cluster[0].shed("cpu").await > 0, "nothing is shed")
+    });
+    let seen = callers_until(&clients, CALLERS, sheds).await;
+    assert!(seen.other.is_empty(), "{:?}", seen.other);
     let engaged = begun.elapsed();
     let looks = lookout.finish().await;
 

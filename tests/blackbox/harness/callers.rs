@@ -52,7 +52,25 @@ pub(crate) fn quantile(took: &[Duration], quantile: f64) -> Duration {
 /// Runs `count` closed-loop callers, each with one request in flight, until `answered` requests have succeeded. After a
 /// request is shed, its caller waits for the retry delay that the node has sent.
 pub(crate) async fn callers(clients: &[Client], count: usize, answered: usize) -> PhaseResults {
-    let left = Arc::new(AtomicUsize::new(answered));
+    run_callers(clients, count, Arc::new(AtomicUsize::new(answered))).await
+}
+
+/// Runs the same callers without a pause, until `event` completes.
+pub(crate) async fn callers_until(
+    clients: &[Client],
+    count: usize,
+    event: impl Future<Output = ()>,
+) -> PhaseResults {
+    let left = Arc::new(AtomicUsize::new(usize::MAX));
+    let stop = async {
+        event.await;
+        left.store(0, Ordering::Relaxed);
+    };
+    tokio::join!(run_callers(clients, count, Arc::clone(&left)), stop).0
+}
+
+/// `left` is the number of requests that must still succeed.
+async fn run_callers(clients: &[Client], count: usize, left: Arc<AtomicUsize>) -> PhaseResults {
     let mut running = JoinSet::new();
     for caller in 0..count {
         let client = clients[caller / CALLERS_PER_CLIENT].clone();
