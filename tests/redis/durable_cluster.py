@@ -43,6 +43,15 @@ def run(*command: str | pathlib.Path) -> "subprocess.CompletedProcess[str]":
                           timeout=launcher.COMMAND_SECONDS)
 
 
+def await_healthy(nodes: Sequence[launcher.Node]) -> None:
+    """Waits until the nodes are healthy, and agree on the ring."""
+    for node in nodes:
+        node.await_ready()
+    for node in nodes:
+        done = run(node.command[0], "cluster", "health", f"--wait={WAIT_SECONDS}s", "--endpoint", node.addresses["grpc"])
+        assert done.returncode == 0, f"the cluster is not healthy: {done.stdout}{done.stderr}"
+
+
 class DurableCluster:
     """Nodes that end with `stack`. `settings` are flags that apply until the next restart."""
 
@@ -62,11 +71,7 @@ class DurableCluster:
                 f"--min-members={len(self.directories)}", f"--data-dir={self.directories[index]}", *settings]
 
     def await_healthy(self) -> None:
-        for node in self.nodes:
-            node.await_ready()
-        for node in self.nodes:
-            done = run(node.command[0], "cluster", "health", f"--wait={WAIT_SECONDS}s", "--endpoint", node.addresses["grpc"])
-            assert done.returncode == 0, f"the cluster is not healthy: {done.stdout}{done.stderr}"
+        await_healthy(self.nodes)
 
     def stop(self, how: signal.Signals, nodes: Sequence[launcher.Node] = ()) -> None:
         """Stops these nodes at once, by default all."""

@@ -21,6 +21,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 import launcher  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
+from durable_cluster import await_healthy, metric, until  # noqa: E402
 from tally import equal, run_checks  # noqa: E402
 
 # For each key, the command that adds an element, given twice for hashes and sorted sets, and the command that lists it.
@@ -45,7 +46,8 @@ def until_accepted(attempt: Callable[[], wire.Reply]) -> wire.Reply:
 def add(node: launcher.Node, elements: list[bytes], count: int) -> None:
     new = [b"%d" % number for number in range(len(elements), len(elements) + count)]
     for key, (name, times, _) in COMMANDS.items():
-        equal(call(node, name, key, *(it for it in new for _ in range(times))).kind, b":")
+        reply = call(node, name, key, *(it for it in new for _ in range(times)))
+        assert reply.kind == b":", f"{name!r} at {node.log.name}: {reply.data!r}"
     elements += new
 
 
@@ -70,16 +72,21 @@ def upgrade(released: pathlib.Path, binary: pathlib.Path) -> None:
             other = f"--seed={nodes[index - 1].addresses['peer']}"
             command = [str(by.resolve()), *nodes[index].command[1:], other]
             nodes[index] = stack.enter_context(launcher.restarted(dataclasses.replace(nodes[index], command=command)))
-            change_and_compare(nodes, elements)
 
         add(nodes[0], elements, 2000)
         for index in range(3):
             equal(call(nodes[0], b"SET", b"large", LARGE).kind, b"-")
             replace(index, binary)
+            change_and_compare(nodes, elements)
         equal(until_accepted(lambda: call(nodes[0], b"SET", b"large", LARGE)).data, b"OK")
         equal(call(nodes[1], b"DEL", b"large").number, 1)
         change_and_compare(nodes, elements)
         replace(2, released)
+        # The released node starts empty, so all slots move. It supports no receipts, so an update during the move can have
+        # an unknown outcome.
+        await_healthy(nodes)
+        until("all slots are settled", lambda: not any(metric(node, "slots_unsettled") for node in nodes))
+        change_and_compare(nodes, elements)
 
 
 def main() -> int:
