@@ -30,8 +30,8 @@ import upgrade  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 RESULTS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "results"
-# The oldest release and the last two. `make upgrade` tests all.
-UPGRADED = [upgrade.RELEASED[0], *upgrade.RELEASED[-2:]]
+# The oldest release and the last three. `make upgrade` tests all.
+UPGRADED = [upgrade.RELEASED[0], *upgrade.RELEASED[-3:]]
 MAKE = [os.environ.get("MAKE", "make"), "--no-print-directory", "NODE_BUILD=build", f"UPGRADE={' '.join(UPGRADED)}"]
 # Variables that select parts, and do not change their results.
 SELECTORS = {"PARTS", "ANEW", "SKIP_MARKER"}

@@ -37,9 +37,15 @@ RELEASED = [
     "21aaf0c591e2d96c40978d572c681c8bd69f5f66",
     # The node of 7eb42f2f has the same code.
     "66ba8b4d8a29597dae9f2175e1071377e2ac2b14",
+    # 1.0.0
+    "83d06a5db9b9113eed2db00a626f2e01cd3b9a42",
 ]
 # The releases that tests/redis/directories.py tests, and their log formats.
-LOG_FORMATS = {WITHOUT_LARGE_VALUES: 1, "66ba8b4d8a29597dae9f2175e1071377e2ac2b14": 4}
+LOG_FORMATS = {
+    WITHOUT_LARGE_VALUES: 1,
+    "66ba8b4d8a29597dae9f2175e1071377e2ac2b14": 4,
+    "83d06a5db9b9113eed2db00a626f2e01cd3b9a42": 5,
+}
 SCENARIOS = ["upgrade", "upgrade-kills"]
 # A low load and long timeouts, because the nodes are unoptimised and the machine may be busy.
 LOAD = ["--rate=100", "--writers=8", "--min-acked=2000", "--min-during=0.1", "--timeout=5s", "--settle=5m"]

@@ -29,6 +29,8 @@ from tally import equal, run_checks  # noqa: E402
 
 # The log format that the current binary writes with default settings. It is the first with streams.
 DEFAULT_FORMAT = 4
+# The log format of clusters with REDIS_HASH. Releases that read it also know REPLICA_SETS.
+REDIS_HASH_FORMAT = 5
 REPLICA_SETS = "--set=node.replica_set=ordinal"
 REDIS_HASH = "--set=cluster.key_hash=redis"
 INVALID_CONFIGURATION = 7
@@ -42,8 +44,12 @@ LARGE_ELEMENT = b"x" * (9 << 20)
 class Binaries(NamedTuple):
     released: pathlib.Path
     current: pathlib.Path
-    # Whether the released binary reads DEFAULT_FORMAT.
-    has_streams: bool
+    # The newest log format of the released binary.
+    log_format: int
+
+    @property
+    def has_streams(self) -> bool:
+        return self.log_format >= DEFAULT_FORMAT
 
 
 def write(cluster: DurableCluster, step: int, *, has_streams: bool = True) -> dataset.Contents:
@@ -71,25 +77,25 @@ def await_checkpoints(cluster: DurableCluster) -> None:
         dataset.execute(connection, "DEL filler")
 
 
-def reopen(stack: contextlib.ExitStack, writer: pathlib.Path, readers: list[pathlib.Path], how: signal.Signals, *,
-           has_streams: bool) -> None:
+def reopen(stack: contextlib.ExitStack, writer: pathlib.Path, readers: list[pathlib.Path], how: signal.Signals,
+           *settings: str, has_streams: bool) -> None:
     """Each reader opens the logs of its predecessor, which have checkpoints and later changes, and changes all values."""
-    cluster = DurableCluster(stack, writer)
+    cluster = DurableCluster(stack, writer, *settings)
     write(cluster, 0, has_streams=has_streams)
     await_checkpoints(cluster)
     for step, reader in enumerate(readers, 1):
         expected = write(cluster, step, has_streams=has_streams)
-        cluster.restart(how, reader)
+        cluster.restart(how, reader, *settings)
         compare(cluster, expected)
     compare(cluster, write(cluster, len(readers) + 1, has_streams=has_streams))
 
 
-def upgrade(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals) -> None:
-    reopen(stack, binaries.released, [binaries.current], how, has_streams=binaries.has_streams)
+def upgrade(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals, *settings: str) -> None:
+    reopen(stack, binaries.released, [binaries.current], how, *settings, has_streams=binaries.has_streams)
 
 
-def rollback(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals) -> None:
-    reopen(stack, binaries.current, [binaries.released, binaries.current], how, has_streams=True)
+def rollback(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals, *settings: str) -> None:
+    reopen(stack, binaries.current, [binaries.released, binaries.current], how, *settings, has_streams=True)
 
 
 def rolling_rollback(stack: contextlib.ExitStack, binaries: Binaries, *settings: str, count: int = 3) -> None:
@@ -218,9 +224,13 @@ def checks(binaries: Binaries) -> Iterator[tuple[str, Callable[[], object]]]:
     yield "rolling rollback", check(rolling_rollback, binaries)
     yield "rollback with unfinished transactions", check(unfinished_transactions, binaries.current, binaries.released)
     yield "rollback with an element above 8 MiB", check(large_element, binaries)
-    yield "rollback with replica sets", check(replica_sets, binaries)
     yield "rolling rollback with replica sets", check(rolling_rollback, binaries, REPLICA_SETS, count=6)
-    yield "rollback with Redis hash slots sets the logs aside", check(newer_format, binaries)
+    if binaries.log_format >= REDIS_HASH_FORMAT:
+        yield "upgrade with Redis hash slots", check(upgrade, binaries, signal.SIGKILL, REDIS_HASH)
+        yield "rollback with Redis hash slots", check(rollback, binaries, signal.SIGKILL, REDIS_HASH)
+    else:
+        yield "rollback with replica sets", check(replica_sets, binaries)
+        yield "rollback with Redis hash slots sets the logs aside", check(newer_format, binaries)
 
 
 def main() -> int:
@@ -231,7 +241,7 @@ def main() -> int:
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
     given = parser.parse_args()
     servers.stop_on_signals()
-    binaries = Binaries(given.released.resolve(), given.binary.resolve(), given.log_format >= DEFAULT_FORMAT)
+    binaries = Binaries(given.released.resolve(), given.binary.resolve(), given.log_format)
     return run_checks(checks(binaries), given.only, lambda: None)
 
 
