@@ -10,6 +10,7 @@
 #   options              options of chaos/check; default RECOVERY_LIMITS
 #   settings             environment variables of the nodes, as "NAME: value"
 #   extra                additional Compose lines for each node
+#   silent_port          if not empty, the container `silent` accepts connections on this port, and never responds
 #   pods                 if not empty, chaos/pods runs the nodes as pods of deploy/kubernetes
 #
 # ALL lists the cases in the order in which they run.
@@ -441,7 +442,8 @@ case_collector_gone() {
     catalogue=75
     what="Every request is traced, but the collector does not respond. Meanwhile, one of three nodes is killed."
     expect="The result is the same as for the case kill. Tracing has no effect on clients."
-    settings=('OTEL_EXPORTER_OTLP_ENDPOINT: http://192.0.2.1:4317' 'OTEL_TRACES_SAMPLER: always_on')
+    settings=('OTEL_EXPORTER_OTLP_ENDPOINT: http://silent:4317' 'OTEL_TRACES_SAMPLER: always_on')
+    silent_port=4317
     faults=("$(fault 'kill node2' kill.sh 2 --for 15)")
     options+=(--known-within 7s --first-try-min 0.999 --one-fault)
 }

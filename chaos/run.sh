@@ -106,6 +106,7 @@ burst() {
 
 begin_case() {
     title='' what='' expect='' catalogue='' nodes=3 during=0.3 faults=() options=("${RECOVERY_LIMITS[@]}") settings=() extra=() pods=''
+    silent_port=''
     "case_${1//-/_}"
     [ -z "$minutes" ] || settings+=("${SOAK_SETTINGS[@]}")
     # For a build with planted bugs; see chaos/mutants.sh.
@@ -116,9 +117,13 @@ begin_case() {
 override() {
     local number setting line
     echo 'services:'
+    [ -z "$silent_port" ] || printf '  %s\n' 'silent:' "  image: ${SHARD_CACHE_IMAGE:-shard-cache:latest}" \
+        "  command: [--cluster-id=silent, --grpc-port=$silent_port]"
     for number in 1 2 3 4 5; do
         echo "  shardcache-node$number:"
         echo "    stdin_open: false"
+        # Docker passes the name of a container that does not run yet to the machine's name servers.
+        [ -z "$silent_port" ] || echo '    depends_on: {silent: {condition: service_healthy}}'
         [ ${#settings[@]} = 0 ] || echo '    environment:'
         for setting in "${settings[@]}"; do
             echo "      ${setting%%: *}: \"${setting#*: }\""
@@ -179,6 +184,8 @@ run_case() {
     if [ -z "$minutes" ]; then
         started=1
         if [ -n "$pods" ]; then start_pods "$nodes"; else start_cluster "$nodes"; fi >>"$folder/log.txt" 2>&1
+        # The kernel still accepts connections for a paused process.
+        [ -z "$silent_port" ] || "${compose[@]}" pause silent >>"$folder/log.txt" 2>&1
     else
         nodes=$SOAK_NODES
         options+=(--remove)
@@ -233,7 +240,7 @@ soak() {
     [ ${#candidates[@]} -gt 0 ] || usage_error "none of these cases can run in a soak test"
     seed=${seed:-$RANDOM}
     say "seed $seed (use --seed $seed to repeat this order)"
-    settings=("${SOAK_SETTINGS[@]}") extra=()
+    settings=("${SOAK_SETTINGS[@]}") extra=() silent_port=''
     override >"$overrides/case.yaml"
     compose=("${plain[@]}" --file "$overrides/case.yaml")
     started=1
