@@ -8,7 +8,7 @@ use shard_cache_membership::view::View;
 /// The oldest supported version. Nodes whose ranges do not overlap cannot be in the same cluster.
 pub const OLDEST: u8 = 1;
 /// The newest supported version.
-pub const NEWEST: u8 = 20;
+pub const NEWEST: u8 = 21;
 
 /// A feature that a version has added. The discriminant is that version.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -60,6 +60,8 @@ pub enum Feature {
     ReplicaSets = 19,
     /// Barriers, which order the keyspace events of a key, and reports of usage. Older members would not answer a barrier.
     Barriers = 20,
+    /// Rings refuse each other, and a finished handoff proves a slot. Older members give up their ring for an older one.
+    Safeguards = 21,
 }
 
 impl Feature {
@@ -100,6 +102,7 @@ mod tests {
             Feature::Proposals,
             Feature::ReplicaSets,
             Feature::Barriers,
+            Feature::Safeguards,
         ] {
             assert!((OLDEST..=NEWEST).contains(&(feature as u8)), "{feature:?}");
         }
