@@ -6,6 +6,7 @@ mod configurations;
 mod durable_marks;
 mod local_reads;
 mod own_copies;
+mod queues;
 mod redis_cluster;
 mod replica_sets;
 mod restarts;

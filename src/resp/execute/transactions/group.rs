@@ -165,8 +165,9 @@ impl Group {
                 },
             ));
         }
-        // A forward without changes does no harm if it is executed again.
-        if !records.is_empty() && state.workspace.has_changes(self.may_write()) {
+        // If no command has changed a key, a forward may be executed again. Changes that cancel out count, because a pop may have
+        // returned the element of a push.
+        if !records.is_empty() && state.workspace.all_changed_keys().next().is_some() {
             for (id, record) in records {
                 state
                     .workspace
