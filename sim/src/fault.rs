@@ -55,7 +55,8 @@ pub enum FaultKind {
     Join,
     /// A node shuts down gracefully and leaves the ring.
     Leave,
-    /// Connections between two nodes are reset again and again, but packets still arrive.
+    /// Connections between two nodes are reset again and again, but packets still arrive, unless
+    /// [`Fault::one_way`] is set.
     Reset,
     /// A node's process is killed. It restarts with empty memory and a wall clock that is far behind. The clock is
     /// corrected up to 20 seconds later.
@@ -154,6 +155,10 @@ pub struct Fault {
     /// For `deaf`: the packets that the node sends are lost, instead of those to it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub mute: bool,
+    /// For `reset`: all packets from the first node to the second one are lost for up to 600 ms before each reset. Requests
+    /// of the second node are thus executed, but never answered.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub one_way: bool,
     /// For `slow`: additional latency of each packet. 100 ms if absent.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delay: Option<Span>,
@@ -202,6 +207,7 @@ impl Fault {
             again: Vec::new(),
             back: Vec::new(),
             mute: false,
+            one_way: false,
             delay: None,
             percent: None,
             offset_ms: None,
@@ -233,6 +239,9 @@ impl fmt::Display for Fault {
         }
         if self.mute {
             write!(f, ", mute")?;
+        }
+        if self.one_way {
+            write!(f, ", one way")?;
         }
         if let Some(delay) = self.delay {
             write!(f, ", {delay} of additional delay")?;

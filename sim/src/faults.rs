@@ -250,8 +250,19 @@ impl FaultInjector {
         let mut rng = SmallRng::seed_from_u64(fault.draws.unwrap_or_default());
         let until = world.now() + nanos(fault.lasts.0);
         while world.now() < until {
+            if fault.one_way {
+                let cut = Fault {
+                    kind: FaultKind::OneWayCut,
+                    ..fault.clone()
+                };
+                self.change_paths(|breaking| breaking.insert(name.to_owned(), cut));
+                world.sleep(millis(&mut rng, 20, 600)).await;
+                self.change_paths(|breaking| breaking.remove(name));
+            }
             world.reset(HostId(one), HostId(other));
-            world.sleep(millis(&mut rng, 1, 4_000)).await;
+            // The second node sends no requests until it has connected again.
+            let least = if fault.one_way { 250 } else { 1 };
+            world.sleep(millis(&mut rng, least, 4_000)).await;
         }
         self.end(name);
     }

@@ -158,6 +158,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::CommitUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),
+    (PlantedBug::RepliesNotStored, "empty-queues.yaml"),
     (
         PlantedBug::PowerLossIgnored,
         "power-loss-in-a-partition.yaml",

@@ -360,6 +360,8 @@ pub struct Load {
     /// Commands per second on a list and a hash in a separate database. Runs in which nodes may evict omit them.
     /// `huge_value_bytes` also limits the size of these keys, and should be at least 4096.
     pub collections: u32,
+    /// Pushes and pops per second on a list that is mostly empty. Runs in which nodes may evict omit them.
+    pub queues: u32,
     /// Number of Redis clients at each node that keep changing the same two keys, with updates and transactions. Runs in
     /// which nodes may evict omit them.
     pub hot_key_clients: u16,
@@ -394,6 +396,7 @@ impl Default for Load {
             tracking_clients: 0,
             transactions: 0,
             collections: 0,
+            queues: 0,
             hot_key_clients: 0,
             local_reads: 0,
         }

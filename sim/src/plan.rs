@@ -303,7 +303,11 @@ impl PlanBuilder<'_> {
             }
             FaultKind::Loss => fault.percent = Some(f64::from(amount * 3) / 10.0),
             FaultKind::Disorder => fault.percent = Some(f64::from(amount) / 2.0),
-            FaultKind::Stutter | FaultKind::Reset => fault.draws = Some(self.draws()),
+            FaultKind::Stutter => fault.draws = Some(self.draws()),
+            FaultKind::Reset => {
+                fault.draws = Some(self.draws());
+                fault.one_way = self.options.load.queues > 0;
+            }
             FaultKind::Setback => {
                 fault.draws = Some(self.draws());
                 let behind = millis(&mut self.rng, 100, 60_000).as_millis();

@@ -10,7 +10,7 @@ use crate::{
     availability,
     client_request::ClientRequest,
     cluster::Cluster,
-    collections,
+    collections::{self, queues},
     fault::FaultKind,
     faults,
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
@@ -178,6 +178,9 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     }
     if cluster.options().load.collections > 0 && keyspace::is_ample(&cluster.options().topology) {
         working.push(begin(cluster, collections::run(cluster.clone(), until)));
+    }
+    if cluster.options().load.queues > 0 && keyspace::is_ample(&cluster.options().topology) {
+        working.push(begin(cluster, queues::run(cluster.clone(), until)));
     }
     if cluster.options().load.hot_key_clients > 0 && keyspace::is_ample(&cluster.options().topology)
     {

@@ -39,7 +39,13 @@ impl Options {
         if turnover::is_drawn_by(seed) {
             return turnover::options(seed, duration);
         }
-        Self::draw(seed, duration)
+        let mut options = Self::draw(seed, duration);
+        // One run in ten has a list that is mostly empty, and one-way resets.
+        if seed % 10 == 7 {
+            options.load.queues = 60;
+            options.faults.insert(FaultKind::Reset);
+        }
+        options
     }
 
     /// The options of a run in which the nodes have data directories.

@@ -2,9 +2,11 @@
 //!
 //! Each *round* has new keys. Most rounds first fill them until they are trees, so that nodes send patches, and references
 //! above `Topology::inline_bytes`. In the other rounds, pops often block. After bursts of concurrent commands, a client
-//! reads both keys, and a `ledger` for each checks that no command was lost or repeated.
+//! reads both keys, and a `ledger` for each checks that no command was lost or repeated. `queues` has rounds on a
+//! list that is mostly empty.
 
 mod ledger;
+pub(crate) mod queues;
 
 use std::time::Duration;
 
@@ -55,17 +57,22 @@ struct Round<'a> {
 /// Runs rounds until the virtual time `until`.
 pub(crate) async fn run(cluster: Cluster, until: Nanos) {
     for number in (0_u64..).take_while(|_| cluster.world().now() < until) {
-        let round = Round {
-            cluster: &cluster,
-            rng: option_rng(cluster.options().seed ^ number << 32, *b"col_user"),
-            list: Ledger::new(format!("queue-{number}")),
-            hash: Ledger::new(format!("counts-{number}")),
-        };
+        let round = Round::new(&cluster, ("queue", number), *b"col_user");
         round.run(until).await;
     }
 }
 
 impl<'a> Round<'a> {
+    /// `list` is the prefix of the list's key, and `rng` the name of the random generator.
+    fn new(cluster: &'a Cluster, (list, number): (&str, u64), rng: [u8; 8]) -> Self {
+        Self {
+            cluster,
+            rng: option_rng(cluster.options().seed ^ number << 32, rng),
+            list: Ledger::new(format!("{list}-{number}")),
+            hash: Ledger::new(format!("counts-{number}")),
+        }
+    }
+
     async fn run(mut self, until: Nanos) {
         let (cluster, world) = (self.cluster, self.cluster.world());
         let (began, list, hash) = (world.now(), self.list.key.clone(), self.hash.key.clone());
@@ -83,12 +90,7 @@ impl<'a> Round<'a> {
             world.sleep(pause_max.mul_f64(self.rng.random())).await;
             self.burst(FILLED + burst * COMMANDS).await;
         }
-        if let Some(Reply::Array(elements)) = self.repeat(format!("LRANGE {list} 0 -1")).await {
-            elements
-                .iter()
-                .for_each(|it| self.list.find(number_in(it), 1));
-            self.judge(&self.list, began);
-        }
+        self.judge_list(began).await;
         if let Some(Reply::Array(pairs)) = self.repeat(format!("HGETALL {hash}")).await {
             for [field, count] in pairs.as_chunks().0 {
                 self.hash.find(number_in(field), number_in(count));
@@ -116,7 +118,13 @@ impl<'a> Round<'a> {
             let sent = self.send(text);
             async move { (id, action, sent.await) }
         });
-        for (id, action, result) in join_all(Vec::from_iter(commands)).await {
+        let results = join_all(Vec::from_iter(commands)).await;
+        self.record(results);
+    }
+
+    /// Adds the results of commands to the ledgers. Each has the id that its command may have added.
+    fn record(&mut self, results: Vec<(u32, Action, Result<Reply, Failure>)>) {
+        for (id, action, result) in results {
             let failure = result.as_ref().err().copied();
             match (action, result) {
                 (Action::Push, _) => self.list.add(id, failure),
@@ -129,6 +137,16 @@ impl<'a> Round<'a> {
                 (Action::Pop, Ok(reply)) => self.list.find(number_in(&reply), 1),
                 (Action::Pop, Err(Failure::Unknown)) => self.list.unknown_pops += 1,
             }
+        }
+    }
+
+    async fn judge_list(&mut self, began: Nanos) {
+        let read = format!("LRANGE {} 0 -1", self.list.key);
+        if let Some(Reply::Array(elements)) = self.repeat(read).await {
+            elements
+                .iter()
+                .for_each(|it| self.list.find(number_in(it), 1));
+            self.judge(&self.list, began);
         }
     }
 

@@ -180,6 +180,8 @@ pub enum PlantedBug {
     ResolveUnconditional,
     /// A decision record serves the next transaction while intents of a committed one remain.
     DecisionReusedEarly,
+    /// The sequencer stores no replies of forwards if the changes of their group cancel out.
+    RepliesNotStored,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -251,6 +253,7 @@ impl PlantedBug {
             | Self::FetchStored
             | Self::CheckpointOutdated
             | Self::MissTrusted
+            | Self::RepliesNotStored
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
             Self::IntentSuperseded
@@ -296,7 +299,7 @@ impl PlantedBug {
 
     /// Whether only runs with transactions can reveal the bug.
     pub fn needs_transactions(self) -> bool {
-        self.invariant() == Invariant::Serializable
+        self.invariant() == Invariant::Serializable || self == Self::RepliesNotStored
     }
 
     /// The start count from which the simulator derives a node's boot id. `life` is the real number of starts. With the

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use shard_cache_node::{
-    intent::{Decision, Intent, Outcome as Decided},
+    intent::{Decision, Intent, Outcome as Decided, ReplyRecord},
     key::{Database, Slot},
     peer::PeerParts,
-    store::Record,
+    store::{Form, Record, Value},
     transport::wire,
 };
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
@@ -25,6 +25,8 @@ pub(crate) struct LinkMemory {
     answers: BTreeMap<Bytes, Option<peer::Record>>,
     /// The keys whose next write resolves an intent.
     resolving: BTreeSet<Bytes>,
+    /// The reply records whose last proposal has changed no other key.
+    only_changes: BTreeSet<Bytes>,
 }
 
 /// An operation on a key as the peer has sent it, and what the owner held before.
@@ -73,6 +75,9 @@ impl LinkMemory {
         let mut all = BTreeMap::new();
         for operation in &mut batch.operations {
             change_transaction(plant, operation);
+            if plant == PlantedBug::RepliesNotStored {
+                self.drop_replies(operation);
+            }
             let key = match &operation.kind {
                 Some(Kind::Read(read) | Kind::Lock(read)) => read.key.clone(),
                 Some(Kind::Write(write) | Kind::LargeWrite(write) | Kind::BasedWrite(write)) => {
@@ -110,6 +115,36 @@ impl LinkMemory {
                     self.change_write(plant, &received, write, reply);
                 }
                 _ => {}
+            }
+        }
+    }
+
+    /// Removes the replies from the reply records of a group that changes no other key.
+    fn drop_replies(&mut self, operation: &mut peer::Operation) {
+        let mut records = Vec::new();
+        match &mut operation.kind {
+            Some(Kind::TransactionProposal(proposal)) => {
+                let changed = proposal.keys.iter_mut();
+                records.extend(changed.filter_map(|it| Some((&it.key, it.record.as_mut()?))));
+                if records.iter().all(|it| Database::is_decision(it.0)) {
+                    (self.only_changes).extend(records.iter().map(|it| it.0.clone()));
+                } else {
+                    (self.only_changes).retain(|key| records.iter().all(|it| it.0 != key));
+                }
+            }
+            Some(Kind::Write(write)) => {
+                records.extend(write.record.as_mut().map(|it| (&write.key, it)));
+            }
+            _ => {}
+        }
+        for (key, record) in records {
+            let (bytes, form) = (record.value.clone(), Form::Bytes);
+            if self.only_changes.contains(key)
+                && record.kind() == peer::record::Kind::Bytes
+                && let Some(mut stored) = ReplyRecord::decode(&Value::Flat { bytes, form })
+            {
+                stored.replies = None;
+                record.value = stored.encode().flat().cloned().unwrap_or_default();
             }
         }
     }

@@ -179,6 +179,7 @@ fn load(load: &Load, found: &mut Errors) {
     found.within("flushed", load.flushed, 0..=1_000);
     found.within("tracking_clients", load.tracking_clients, 0..=100);
     found.within("collections", load.collections, 0..=1_000);
+    found.within("queues", load.queues, 0..=1_000);
     found.within("local_reads", load.local_reads, 0..=1_000);
     found.within("hot_key_clients", load.hot_key_clients, 0..=100);
     found.within("transactions", load.transactions, 0..=1_000);
