@@ -25,8 +25,8 @@ x-node: &node
     timeout: 3s
     start_period: 30s
     retries: 3
-  # Must be longer than node.drain_timeout.
-  stop_grace_period: 65s
+  # Enough to hand over max_memory under load: 256 s per GiB, plus 15 s.
+  stop_grace_period: 150s
   read_only: true
   tmpfs: /tmp
   cap_drop: [ALL]

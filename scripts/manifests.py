@@ -30,6 +30,10 @@ ALERTS = FOLDER / "components" / "monitoring" / "alerts.yaml"
 # The API group of the Prometheus operator. Its schemas are not part of Kubernetes.
 FOREIGN = "monitoring.coreos.com/"
 OLDEST = "1.25.0"
+# Bytes per second that a node copies under load: an eighth of the default handoff.bytes_per_second_max.
+HANDOFF_RATE_MIN = 4 << 20
+# Seconds for the rest of a graceful shutdown, including node.drain_notice.
+SHUTDOWN_SECONDS = 25
 UNITS = {"Ki": 10, "Mi": 20, "Gi": 30, "KiB": 10, "MiB": 20, "GiB": 30}
 
 Object = dict[str, Any]
@@ -97,6 +101,10 @@ def problems_of(objects: list[Object]) -> list[str]:
     variables = {it["name"]: it.get("value") for it in node["env"]}
     if variables["SHARD_CACHE__NODE__STOP_GRACE_PERIOD"] != str(grace):
         problems.append(f"SHARD_CACHE__NODE__STOP_GRACE_PERIOD differs from terminationGracePeriodSeconds, which is {grace}")
+    if grace < (needed := max_memory // HANDOFF_RATE_MIN + SHUTDOWN_SECONDS):
+        problems.append(f"terminationGracePeriodSeconds is {grace}, but the handoff of max_memory can take {needed} s")
+    if config["cluster"]["min_members"] != (majority := find(objects, "StatefulSet")["spec"]["replicas"] // 2 + 1):
+        problems.append(f"cluster.min_members is not {majority}, a majority of the pods")
     notice = config["node"].get("drain_notice", "1s")
     if notice not in {f"{seconds}s" for seconds in range(5, 11)}:
         problems.append(f"node.drain_notice is {notice}, but Kubernetes needs 5 to 10 s to remove an endpoint")
@@ -126,6 +134,19 @@ def has_anti_affinity(pods: Object) -> bool:
                for it in required)
 
 
+def production_problems(pods: Object) -> list[str]:
+    """The problems of a StatefulSet that only matter in production."""
+    problems = []
+    if not has_anti_affinity(pods):
+        problems.append("two pods can run on one machine, so its failure could affect two owners of a key")
+    if pods["spec"]["replicas"] % 3:
+        problems.append("three zones would have different numbers of pods")
+    [node] = pods["spec"]["template"]["spec"]["containers"]
+    required = {"SHARD_CACHE_SECRET_FILE", "SHARD_CACHE__SECURITY__USERS_FILE"}
+    problems += [f"{name} is not set" for name in sorted(required - {it["name"] for it in node["env"]})]
+    return problems
+
+
 def check() -> int:
     """Checks all overlays, and that the monitoring component can be rendered."""
     if shutil.which("kubectl") is None:
@@ -141,8 +162,8 @@ def check() -> int:
         rendered |= {f"{overlay.name} with {name}": with_component(overlay, name) for name in COMBINED}
         for name, objects in rendered.items():
             problems = problems_of(objects)
-            if overlay.name != "local" and not has_anti_affinity(find(objects, "StatefulSet")):
-                problems.append("two pods can run on one machine, so its failure could affect two owners of a key")
+            if overlay.name != "local":
+                problems += production_problems(find(objects, "StatefulSet"))
             for problem in problems:
                 print(f"{name}: {problem}", file=sys.stderr)
             failed += len(problems)

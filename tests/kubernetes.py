@@ -4,7 +4,7 @@
     kubernetes.py
 
 Applies the overlay `local`, scales and restarts it, and adds the components. The keys must survive each step. The overlays
-for production need five machines, so the API server only validates them.
+for production need six machines, so the API server only validates them.
 
 Needs the image of `make docker`, root, a Docker engine on this machine, mmdebstrap and micromamba. Exit codes: 0 passed,
 1 failed, 77 skipped because one of them is missing. Prints one line per check, then "N passed, M failed".

@@ -11,8 +11,9 @@ spec:
   minReadySeconds: 10
   template:
     spec:
-      # Must be longer than node.drain_timeout.
-      terminationGracePeriodSeconds: 75
+      # Enough to hand over server.cache.max_memory under load: 256 s per GiB, plus node.drain_notice and 15 s.
+      # A pod exits as soon as it has finished.
+      terminationGracePeriodSeconds: 240
       automountServiceAccountToken: false
       enableServiceLinks: false
       securityContext:

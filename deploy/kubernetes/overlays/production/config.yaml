@@ -6,9 +6,9 @@ server:
 cluster:
   seeds: shard-cache-nodes:7946
   # A majority of the planned cluster size.
-  min_members: 3
+  min_members: 4
 node:
-  # The maximum time to copy a full node at handoff.bytes_per_second_max. The node exits when the copy is complete.
+  # How long a stopping pod waits for a handoff that makes no progress.
   drain_timeout: 10m
   # Kubernetes needs several seconds to remove a pod from the endpoints of a Service.
   drain_notice: 8s

@@ -1,20 +1,21 @@
-# Five nodes, each on its own machine, spread over the available zones. Set the name and tag of your image below, and
-# the memory in config.yaml and resources.yaml.
+# Six nodes, each on its own machine, spread evenly over the available zones. Set the name and tag of your image below,
+# and the memory in config.yaml and resources.yaml. Create the Secrets of both components first (docs/deploy.md).
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../../base
-# To use the Prometheus operator and a cluster secret, add these components:
-# components:
-#   - ../../components/monitoring
-#   - ../../components/secret
+components:
+  - ../../components/secret
+  - ../../components/clients
+  # For the Prometheus operator:
+  # - ../../components/monitoring
 images:
   - name: shard-cache
     newName: registry.example.com/shard-cache
     newTag: "1.0.0"
 replicas:
   - name: shard-cache
-    count: 5
+    count: 6
 configMapGenerator:
   - name: shard-cache
     behavior: replace
@@ -22,7 +23,7 @@ configMapGenerator:
       - config.yaml
 patches:
   - path: resources.yaml
-# Passes the grace period to the node, which logs a warning if it is shorter than the drain timeout.
+# Passes the grace period to the node, which logs a warning if a graceful shutdown can take longer.
 replacements:
   - source:
       kind: StatefulSet

@@ -5,8 +5,9 @@ metadata:
 spec:
   template:
     spec:
-      # Must be longer than node.drain_timeout.
-      terminationGracePeriodSeconds: 615
+      # Enough to hand over server.cache.max_memory under load: 256 s per GiB, plus node.drain_notice and 15 s.
+      # A pod exits as soon as it has finished.
+      terminationGracePeriodSeconds: 1860
       # Each node needs its own machine, so that the failure of a machine affects only one node.
       affinity:
         podAntiAffinity:
