@@ -31,6 +31,7 @@ use crate::{
     options::Options,
     recorder::Recorder,
     repeats::Repeats,
+    task,
     world::{HostId, HostState, World, nanos},
 };
 
@@ -305,22 +306,7 @@ impl Cluster {
         patience: Duration,
         request: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, &'static str> {
-        let (mut reply, replied) = oneshot::channel();
-        let task = async move {
-            let result = tokio::select! {
-                biased;
-                result = request => result,
-                // The client has disconnected.
-                () = reply.closed() => return,
-            };
-            drop(reply.send(result));
-        };
-        self.world().spawn(HostId(node), task);
-        tokio::select! {
-            biased;
-            replied = replied => replied.map_err(|_| "the node stopped"),
-            () = self.world().sleep(patience) => Err("the client timed out"),
-        }
+        task::request(self.world(), HostId(node), patience, request).await
     }
 
     /// Whether a node has been started and has not started to leave since.

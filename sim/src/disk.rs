@@ -178,6 +178,9 @@ impl Disk for SimDisk {
 
 impl File for SimFile {
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
+        if self.disk.plant == Some(PlantedBug::FailedLogCounted) && self.disk.free_bytes() == 0 {
+            return Ok(());
+        }
         self.disk
             .state()
             .unsynced_since

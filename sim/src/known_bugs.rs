@@ -179,8 +179,21 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::DecisionReusedEarly, 5),
 ];
 
+/// The bugs that an incident reveals, each with the seed.
+const INCIDENT_SEEDS: &[(PlantedBug, u64)] = &[
+    (PlantedBug::ForeignRingWins, 0),
+    (PlantedBug::FailedLogCounted, 10),
+    (PlantedBug::LossesAccepted, 0),
+    (PlantedBug::ForgetUnchecked, 14),
+    (PlantedBug::HandoffIgnored, 0),
+    (PlantedBug::EvictionsCopied, 3),
+];
+
 /// The options of the run that is known to reveal a bug. They do not plant it.
 pub fn options(plant: PlantedBug) -> Option<Options> {
+    if let Some(&(_, seed)) = INCIDENT_SEEDS.iter().find(|it| it.0 == plant) {
+        return Some(Options::with_incident(seed, plant.incident().as_slice()));
+    }
     if let Some((_, name)) = SCENARIOS.iter().find(|it| it.0 == plant) {
         let scenarios = Path::new(env!("CARGO_MANIFEST_DIR")).join("scenarios");
         let mut scenario = read_file(&scenarios.join(name)).ok()?;

@@ -16,6 +16,7 @@
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`one_fault`]: runs in which clients of healthy nodes must not notice a fault; `redis_client` reports to their judge
+//! - [`incidents`]: runs in which clusters with default settings must keep their data through operating incidents
 //! - [`repeats`]: messages that nodes send repeatedly
 //! - [`options`]: the parameters of a run, which `seed_options` and `turnover` derive from a seed; [`run`](mod@run):
 //!   its steps; [`paths`]: how often nodes took rare code paths
@@ -43,6 +44,7 @@ mod disturbance;
 pub mod fault;
 pub mod faults;
 mod hot_keys;
+pub mod incidents;
 mod invariants;
 mod keyspace;
 pub mod known_bugs;

@@ -15,6 +15,7 @@ use crate::{
     client_request::{KEY_BYTES_MAX, UPDATED},
     fault::{Fault, FaultKind},
     history::{Floors, Invariant},
+    incidents::Incident,
     node,
     plant::PlantedBug,
     span::Span,
@@ -45,6 +46,8 @@ pub struct Options {
     pub has_turnover: bool,
     /// Whether one node at a time is faulty, and the run judges G13. See [`crate::one_fault`].
     pub has_one_fault: bool,
+    /// If present, the run follows the script of this incident instead of `load` and `faults`.
+    pub incident: Option<Incident>,
     /// Kinds of faults that may happen.
     pub faults: BTreeSet<FaultKind>,
     /// Mean time from the end of a fault to the next fault of the same *hand* (a group of faults that run in sequence),
@@ -426,6 +429,11 @@ impl Load {
 impl fmt::Display for Options {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (topology, load) = (&self.topology, &self.load);
+        if let Some(incident) = self.incident {
+            let with = topology.log_bytes.map_or("without", |_| "with");
+            let nodes = topology.nodes;
+            return write!(f, "{incident}: {nodes} nodes {with} data directories");
+        }
         let faults: Vec<_> = self.faults.iter().map(FaultKind::to_string).collect();
         write!(
             f,

@@ -14,7 +14,7 @@ use crate::{
     fault::FaultKind,
     faults,
     history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
-    hot_keys,
+    hot_keys, incidents,
     invariants::InvariantChecks,
     keyspace, local_reads,
     masking::Cause,
@@ -76,6 +76,9 @@ pub struct Outcome {
 
 /// Executes a run.
 pub fn run(options: &Options, print: bool) -> Outcome {
+    if let Some(incident) = options.incident {
+        return incidents::run(options, incident, print);
+    }
     let world = World::new(options.seed);
     if print {
         world.print_events();
@@ -378,7 +381,10 @@ pub fn replay(options: &Options) -> String {
     let (seed, seconds) = (options.seed, options.duration.as_secs());
     let mut command = format!("shard-cache-sim run --seed {seed} --seconds {seconds}");
     let mut drawn = Options::of_seed(seed, options.duration);
-    if options.has_one_fault {
+    if let Some(incident) = options.incident {
+        command = format!("shard-cache-sim run --seed {seed} --incidents={incident}");
+        drawn = options.clone();
+    } else if options.has_one_fault {
         command.push_str(" --one-fault");
         drawn = Options::with_one_fault(seed, options.duration);
     } else if options.faults.contains(&FaultKind::Blackout) {
@@ -391,7 +397,7 @@ pub fn replay(options: &Options) -> String {
     if options.topology.tombstone_bytes != drawn.topology.tombstone_bytes {
         command.push_str(" --scarce");
     }
-    if options.topology.replica_set_size.is_some() {
+    if options.topology.replica_set_size != drawn.topology.replica_set_size {
         command.push_str(" --replica-sets");
     }
     if options.faults != drawn.faults {

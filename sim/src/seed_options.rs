@@ -198,6 +198,7 @@ impl Options {
             succession,
             has_turnover: false,
             has_one_fault: false,
+            incident: None,
             faults,
             calm: Duration::from_millis(rng.random_range(1_000..=20_000)),
             plant: None,

@@ -85,6 +85,7 @@ pub(crate) fn options(seed: u64, duration: Duration) -> Options {
         succession: None,
         has_turnover: true,
         has_one_fault: false,
+        incident: None,
         // This module pauses the nodes itself. `plan::of` plans no random faults for a turnover run.
         faults: BTreeSet::from([FaultKind::Pause]),
         calm: Duration::ZERO,

@@ -100,6 +100,7 @@ fn search(arguments: &MutantsArguments, plant: PlantedBug) -> BTreeMap<u64, Muta
     parameters.blackouts |= plant.needs_blackouts();
     parameters.replica_sets |= plant.needs_local_reads();
     parameters.scarce |= plant.needs_scarcity();
+    parameters.incidents = plant.incident().map(|it| vec![it]).or(parameters.incidents);
     each(seeds, arguments.jobs, |seed| {
         let result = try_bug(&parameters.options(seed), plant);
         let is_caught = matches!(result, MutantResult::Caught(_));

@@ -5,7 +5,10 @@ use std::{fs, io::BufWriter, path::PathBuf, time::Duration};
 use clap::{Args, ValueEnum};
 
 use super::{check::Exit, judged::JudgedRun, report_file::ReportArguments};
-use crate::{fault::FaultKind, history, options::Options, plant::PlantedBug, world::logs};
+use crate::{
+    fault::FaultKind, history, incidents::Incident, options::Options, plant::PlantedBug,
+    world::logs,
+};
 
 /// Parses the name of a variant of `T`. For enums with many variants, use it instead of clap's own parser, which would
 /// list all names in the help text.
@@ -45,6 +48,17 @@ pub struct RunParameters {
     /// Use default settings and one faulty node at a time. Every command at the other nodes must succeed within 1 s.
     #[arg(long, conflicts_with_all = ["disks", "blackouts", "scarce"])]
     pub one_fault: bool,
+    /// Take clusters with default settings through an operating incident, and check that they keep their data. By
+    /// default, the seed selects the incident.
+    #[arg(
+        long,
+        num_args = 0..,
+        require_equals = true,
+        value_delimiter = ',',
+        value_name = "KIND,...",
+        conflicts_with_all = ["minutes", "seconds", "faults", "disks", "blackouts", "scarce", "replica_sets", "one_fault"],
+    )]
+    pub incidents: Option<Vec<Incident>>,
 }
 
 impl RunParameters {
@@ -53,6 +67,9 @@ impl RunParameters {
     }
 
     pub fn options(&self, seed: u64) -> Options {
+        if let Some(kinds) = &self.incidents {
+            return Options::with_incident(seed, kinds);
+        }
         let of_seed = if self.one_fault {
             Options::with_one_fault
         } else if self.blackouts {

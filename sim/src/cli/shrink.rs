@@ -64,6 +64,9 @@ impl Symptom {
 /// Runs the command. An error is the exit code.
 pub fn run(arguments: &ShrinkArguments) -> Result<Exit, Exit> {
     let (options, _) = arguments.source.open()?;
+    if options.incident.is_some() {
+        return Err(Exit::failed("an incident has no list of faults to shrink"));
+    }
     println!("{options}");
     let judged = JudgedRun::run(options, false);
     let Some(symptom) = Symptom::of(&judged) else {

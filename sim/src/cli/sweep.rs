@@ -339,9 +339,15 @@ impl SweepTotals {
 /// The command that repeats the sweep.
 fn replay(arguments: &SweepArguments) -> String {
     let (seeds, first, parameters) = (arguments.seeds, arguments.first, &arguments.parameters);
-    let seconds = parameters.seconds();
-    let mut command =
-        format!("shard-cache-sim sweep --seeds {seeds} --first {first} --seconds {seconds}");
+    let mut command = format!("shard-cache-sim sweep --seeds {seeds} --first {first}");
+    command.push_str(&match parameters.incidents.as_deref() {
+        None => format!(" --seconds {}", parameters.seconds()),
+        Some([]) => " --incidents".to_owned(),
+        Some(kinds) => {
+            let names = Vec::from_iter(kinds.iter().map(ToString::to_string));
+            format!(" --incidents={}", names.join(","))
+        }
+    });
     let flags = [
         (parameters.disks, " --disks"),
         (parameters.blackouts, " --blackouts"),

@@ -74,6 +74,7 @@ impl Options {
             succession: None,
             has_turnover: false,
             has_one_fault: true,
+            incident: None,
             faults: KINDS
                 .into_iter()
                 .filter(|it| has_disks || !it.needs_disks())

@@ -25,9 +25,9 @@ use std::{fmt, time::Duration};
 
 use clap::ValueEnum;
 use serde::Serialize;
-use shard_cache_node::config::{Config, SyncPolicy};
+use shard_cache_node::config::{Config, OnLoss, SyncPolicy};
 
-use crate::history::Invariant;
+use crate::{history::Invariant, incidents::Incident};
 
 /// How long nodes with the bug [`PlantedBug::TombstonePurgedEarly`] keep tombstones. Hints with older writes may stay
 /// pending for much longer.
@@ -182,6 +182,18 @@ pub enum PlantedBug {
     DecisionReusedEarly,
     /// The sequencer stores no replies of forwards if the changes of their group cancel out.
     RepliesNotStored,
+    /// A ring with acknowledged writes gives way to an older ring of another cluster.
+    ForeignRingWins,
+    /// A node acknowledges writes that its log has failed to store.
+    FailedLogCounted,
+    /// A node with a data directory accepts the loss of slots by default.
+    LossesAccepted,
+    /// `cluster forget` does not refuse if slots would be lost.
+    ForgetUnchecked,
+    /// A finished handoff does not count when a node decides whether a slot is lost.
+    HandoffIgnored,
+    /// The evictions of a small node make other owners remove their copies when a node restarts.
+    EvictionsCopied,
     /// A node does not notice that its machine has lost power, and keeps its boot id.
     PowerLossIgnored,
     /// A node does not tell its peers that it is a successor.
@@ -207,6 +219,12 @@ impl PlantedBug {
             | Self::BootKept
             | Self::FloorRaised
             | Self::ValuesNotCompared
+            | Self::ForeignRingWins
+            | Self::FailedLogCounted
+            | Self::LossesAccepted
+            | Self::ForgetUnchecked
+            | Self::HandoffIgnored
+            | Self::EvictionsCopied
             | Self::NoSuccessors
             | Self::SuccessorIsFull => Invariant::Durability,
             Self::ReferencesSkipped | Self::PullUnsealed | Self::SettledEarly => {
@@ -277,6 +295,19 @@ impl PlantedBug {
         (Self::OwnCopyFirst..=Self::ProposalPastPromise).contains(&self)
     }
 
+    /// The incident that reveals the bug, if random faults do not.
+    pub const fn incident(self) -> Option<Incident> {
+        Some(match self {
+            Self::ForeignRingWins => Incident::AddressReuse,
+            Self::FailedLogCounted => Incident::FullDisks,
+            Self::LossesAccepted => Incident::LateVolumes,
+            Self::ForgetUnchecked => Incident::ScaleDown,
+            Self::HandoffIgnored => Incident::Rollout,
+            Self::EvictionsCopied => Incident::UnequalMemory,
+            _ => return None,
+        })
+    }
+
     /// Whether only runs with replica sets and local reads can reveal the bug.
     pub fn needs_local_reads(self) -> bool {
         self == Self::WatchReadsLocally
@@ -313,6 +344,9 @@ impl PlantedBug {
         if self == Self::TombstonePurgedEarly {
             config.tombstones.life = SHORT_TOMBSTONE_LIFE;
             config.server.cache.ghosts_max = Some(0);
+        }
+        if self == Self::LossesAccepted {
+            config.cluster.on_loss = Some(OnLoss::Auto);
         }
         if self == Self::ReplyBeforeSync {
             config.persistence.sync = SyncPolicy::Second;

@@ -85,6 +85,7 @@ impl Scenario {
             succession: None,
             has_turnover: false,
             has_one_fault: self.one_fault,
+            incident: None,
             faults: self.faults.iter().map(|fault| fault.kind).collect(),
             calm: Duration::ZERO,
             plant: None,
