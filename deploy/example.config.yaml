@@ -215,8 +215,9 @@ cluster:
   # What happens to slots that lost acknowledged writes, because too many of
   # their owners lost their memory. auto: they serve requests again at once,
   # without the lost data. manual: they are unavailable until you run
-  # `shard-cache cluster accept-losses`.
-  on_loss: auto
+  # `shard-cache cluster accept-losses`. Not set: manual with persistence.dir,
+  # and auto without.
+  # on_loss: manual
 
 # Secret between nodes, and TLS and users for clients.
 security:
@@ -236,6 +237,11 @@ security:
   # File with users and their permissions, written by `shard-cache user new`.
   # Clients then authenticate with a token.
   # users_file: /etc/shard-cache/users.yaml
+  # Host names under which the HTTP port on a loopback address serves clients
+  # without a token, in addition to localhost and IP addresses: one or a list.
+  # Add the name of a reverse proxy. "*" allows all names, so that any web page
+  # in a browser on this machine can read and change keys.
+  allowed_hosts: []
   # Largest number of TLS handshakes per second with clients, and the same
   # number with other nodes, 1 to 1000000. Further handshakes wait for up to 2s.
   # Then the node closes their connections.

@@ -8,6 +8,7 @@ use std::{
 };
 
 use clap::Args;
+use shard_cache_config::parse_duration;
 
 use crate::fault::Fault;
 
@@ -51,19 +52,19 @@ pub(crate) struct Arguments {
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
     /// Timeout of a request.
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
     /// How long to write before the first fault.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub(crate) before: Duration,
     /// How long to write after the last fault.
-    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = parse_duration)]
     pub(crate) after: Duration,
     /// Maximum time for the nodes to agree and deliver all hints, at the start and after each fault.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) settle: Duration,
     /// Maximum time for a fault's command.
-    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_duration)]
     pub(crate) fault_timeout: Duration,
     /// Minimum number of acknowledged writes. With fewer, the run is inconclusive.
     #[arg(long, value_name = "N", default_value_t = 5000)]
@@ -102,13 +103,13 @@ pub(crate) struct Arguments {
 pub(crate) struct Limits {
     /// Maximum time from the start of a fault until every responding node sees fewer live members. This option and the
     /// next three need --http.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "http")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "http")]
     pub(crate) known_within: Option<Duration>,
     /// Maximum time from the end of a fault until all nodes see all members alive.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "http")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "http")]
     pub(crate) members_within: Option<Duration>,
     /// Maximum time from the end of a fault until all nodes use the same ring.
-    #[arg(long, value_name = "TIME", value_parser = humantime::parse_duration, requires = "http")]
+    #[arg(long, value_name = "TIME", value_parser = parse_duration, requires = "http")]
     pub(crate) ring_within: Option<Duration>,
     /// Minimum share of requests that succeed at the first try during a fault, at nodes that respond throughout.
     #[arg(long, value_name = "0..1", requires = "http")]

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
+use shard_cache_config::parse_duration;
 
 use crate::arguments::missing_binary;
 
@@ -48,7 +49,7 @@ pub(crate) struct FigureArguments {
     #[arg(long, value_name = "N", default_value_t = 200, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
     /// Maximum time for the nodes to agree, settle all slots and deliver all hints.
-    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "3m", value_parser = parse_duration)]
     pub(crate) settle: Duration,
     /// Write the table into this Markdown file, between the HTML comments "figures: begin" and "figures: end".
     #[arg(long, value_name = "FILE")]

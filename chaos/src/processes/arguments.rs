@@ -4,6 +4,7 @@ use std::{path::PathBuf, time::Duration};
 
 use anyhow::Context as _;
 use clap::{Args, ValueEnum};
+use shard_cache_config::parse_duration;
 
 use crate::arguments::{missing_binary, wrong_share};
 
@@ -101,19 +102,19 @@ pub(crate) struct ProcessArguments {
     #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub(crate) rate: u32,
     /// Timeout of a request.
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
     /// Duration of a partition.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) split_for: Duration,
     /// Duration of each pause in the scenario `pause`.
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = parse_duration)]
     pub(crate) pause_for: Duration,
     /// Duration of the pause in the scenarios `away` and `away-overflow`.
-    #[arg(long, value_name = "TIME", default_value = "120s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "120s", value_parser = parse_duration)]
     pub(crate) away_for: Duration,
     /// Maximum time for the nodes to agree, settle all slots and deliver all hints.
-    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "60s", value_parser = parse_duration)]
     pub(crate) settle: Duration,
     /// Minimum number of acknowledged writes for a conclusive result. A scenario continues to write until it reaches
     /// this number.

@@ -3,6 +3,7 @@
 use std::{path::PathBuf, time::Duration};
 
 use clap::{Args, ValueEnum};
+use shard_cache_config::parse_duration;
 
 use super::workload::Workload;
 use crate::arguments::missing_binary;
@@ -81,7 +82,7 @@ pub(crate) struct SoakArguments {
     #[arg(long, value_name = "N", default_value_t = 20_000_000)]
     deletes: u64,
     /// Maximum time for the nodes to agree, settle all slots and deliver all hints.
-    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = humantime::parse_duration)]
+    #[arg(long, value_name = "TIME", default_value = "10m", value_parser = parse_duration)]
     pub(super) settle: Duration,
     /// Keep the nodes' logs and data directories in this directory. By default, they are kept only after a failure.
     #[arg(long, value_name = "DIR")]

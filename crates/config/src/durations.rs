@@ -10,8 +10,8 @@ const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
 /// Accepted form, for error messages.
 pub(super) const DURATION_FORM: &str = "a duration such as 3600s, 100ms, 24h or 1h 30m (a bare number means seconds), at most 10 years";
 
-/// Parses a duration in the format of the crate `humantime`, or a number of seconds. Units are case-insensitive, except
-/// that `M` is a month and `m` is a minute.
+/// Parses a duration in the format of the crate `humantime`, or a number of seconds. Units are case-insensitive. The
+/// unit `M` is an error, because it can mean minutes or months.
 pub fn parse_duration(text: &str) -> Result<Duration, String> {
     let duration = read_duration(text)?;
     if duration > DURATION_MAX {
@@ -32,16 +32,23 @@ fn read_duration(text: &str) -> Result<Duration, String> {
     if let Ok(seconds) = text.parse() {
         return Ok(Duration::from_secs(seconds));
     }
+    let with_m_as = |unit| with_lower_case_units(text, unit);
+    let (minutes, months) = (with_m_as("m"), with_m_as("months"));
+    if minutes != months {
+        return Err(format!(
+            "`{text}` is ambiguous: write `{minutes}` for minutes, or `{months}` for months"
+        ));
+    }
     let is_bare = text.parse::<f64>().is_ok() && !text.contains(char::is_alphabetic);
     let unit = if is_bare { "s" } else { "" };
-    match humantime::parse_duration(&format!("{}{unit}", with_known_units(text))) {
+    match humantime::parse_duration(&format!("{minutes}{unit}")) {
         Err(humantime::DurationError::NumberOverflow) => Ok(Duration::MAX),
         read => read.map_err(|error| format!("`{text}`: {error}; expected {DURATION_FORM}")),
     }
 }
 
-/// Converts units to the names that `humantime` knows: lower case, and `months` for `M`.
-fn with_known_units(text: &str) -> String {
+/// Converts units to lower case, as `humantime` needs them. The unit `M` becomes `upper_m`.
+fn with_lower_case_units(text: &str, upper_m: &str) -> String {
     let mut known = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(start) = rest.find(char::is_alphabetic) {
@@ -51,7 +58,7 @@ fn with_known_units(text: &str) -> String {
         let (unit, after) = from_unit.split_at(end);
         known.push_str(before);
         if unit == "M" {
-            known.push_str("months");
+            known.push_str(upper_m);
         } else {
             known.push_str(&unit.to_lowercase());
         }
@@ -84,7 +91,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn units_are_case_insensitive_except_for_months() {
+    fn units_are_case_insensitive() {
         const MONTH: f64 = 30.44 * 86_400.0;
         for (text, seconds) in [
             ("3600s", 3600.0),
@@ -98,10 +105,6 @@ mod tests {
             ("5 Min", 300.0),
             ("1H", 3600.0),
             (" 1 m ", 60.0),
-            ("1M", MONTH),
-            ("2 M", 2.0 * MONTH),
-            ("1M 5m", MONTH + 300.0),
-            ("1H5M", MONTH * 5.0 + 3600.0),
             ("1month", MONTH),
             ("1Months", MONTH),
         ] {
@@ -111,11 +114,27 @@ mod tests {
     }
 
     #[test]
+    fn an_upper_case_m_is_refused_with_both_spellings() {
+        for (text, minutes, months) in [
+            ("30M", "30m", "30months"),
+            ("2 M", "2 m", "2 months"),
+            ("1H5M3s", "1h5m3s", "1h5months3s"),
+        ] {
+            let expected = format!(
+                "`{text}` is ambiguous: write `{minutes}` for minutes, or `{months}` for months"
+            );
+            assert_eq!(parse_duration(text), Err(expected.clone()));
+            assert_eq!(parse_timeout(text), Err(expected));
+            assert!(parse_duration(minutes).unwrap() < parse_duration(months).unwrap());
+        }
+    }
+
+    #[test]
     fn long_timeouts_are_shortened_and_invalid_ones_rejected() {
         for text in [
             "999999999",
             "100years",
-            "200M",
+            "200months",
             "99999999999999999999",
             "99999999999999999999h",
         ] {

@@ -2,7 +2,10 @@
 
 use std::{fmt, path::PathBuf};
 
-use super::reference;
+use super::{
+    credentials::{redact_line, redact_message},
+    reference,
+};
 
 /// Where a value comes from.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -40,7 +43,7 @@ impl fmt::Display for Origin {
     }
 }
 
-/// An error or a warning.
+/// An error or a warning. Its `Display` form has no credentials.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Problem {
     pub origin: Origin,
@@ -93,8 +96,9 @@ impl fmt::Display for Problem {
         if let Some(path) = &self.path {
             write!(f, ": {path}")?;
         }
-        write!(f, ": {}", self.message)?;
+        write!(f, ": {}", redact_message(&self.message))?;
         if let (Some((line, column)), Some(text)) = (self.position(), &self.line_text) {
+            let text = redact_line(text);
             let caret = usize::try_from(column.saturating_sub(1)).unwrap_or_default();
             write!(f, "\n{line:>5} | {text}\n      | {:caret$}^", "")?;
         }

@@ -43,7 +43,7 @@ pub fn example() -> String {
     out
 }
 
-/// Formats a configuration as YAML that parses back to the same values.
+/// Formats a configuration as YAML that parses back to the same values, apart from credentials.
 pub fn print(config: &Config) -> String {
     render(config, |_| None)
 }
@@ -56,7 +56,7 @@ pub fn print_with_origins(config: &Config, origins: &BTreeMap<String, Origin>) -
 }
 
 fn render(config: &Config, origin: impl Fn(&str) -> Option<String>) -> String {
-    let tree = config.to_value();
+    let tree = config.redacted().to_value();
     let mut out = String::new();
     for entry in ENTRIES.iter() {
         let value = value(&tree, entry);

@@ -9,7 +9,7 @@ use shard_cache_core::key;
 
 use super::{
     advertise::Advertise,
-    bind, forms, lists, machine, rules,
+    bind, credentials, forms, lists, machine, rules,
     sections_macro::{Section, Setting, Violation, sections},
     units,
 };
@@ -340,9 +340,10 @@ sections! {
         pub ring_down_grace: Option<Duration> = None,
         /// What happens to slots that lost acknowledged writes, because too many of their owners lost their memory.
         /// auto: they serve requests again at once, without the lost data. manual: they are unavailable until you run
-        /// `shard-cache cluster accept-losses`.
-        #[serde(deserialize_with = "forms::keyword")]
-        pub on_loss: OnLoss = OnLoss::Auto,
+        /// `shard-cache cluster accept-losses`. Not set: manual with persistence.dir, and auto without.
+        #[sample = "manual"]
+        #[serde(deserialize_with = "forms::optional_keyword")]
+        pub on_loss: Option<OnLoss> = None,
     }
 
     pub struct SecurityConfig {
@@ -377,6 +378,13 @@ sections! {
         #[sample = "/etc/shard-cache/users.yaml"]
         #[check(rules::not_empty)]
         pub users_file: Option<PathBuf> = None,
+        /// Host names under which the HTTP port on a loopback address serves clients without a token, in addition to
+        /// localhost and IP addresses: one or a list. Add the name of a reverse proxy. "*" allows all names, so that
+        /// any web page in a browser on this machine can read and change keys.
+        #[live = true]
+        #[check(rules::allowed_hosts)]
+        #[serde(deserialize_with = "lists::one_or_many")]
+        pub allowed_hosts: Vec<String> = Vec::new(),
         /// Largest number of TLS handshakes per second with clients, and the same number with other nodes, 1 to
         /// 1000000. Further handshakes wait for up to 2s. Then the node closes their connections.
         #[live = true]
@@ -725,6 +733,23 @@ impl Config {
         (self.cluster.ring_down_grace).unwrap_or(Duration::from_secs(default))
     }
 
+    /// `cluster.on_loss`. By default `Manual` with a data directory, and `Auto` without.
+    pub fn on_loss(&self) -> OnLoss {
+        self.cluster.on_loss.unwrap_or(match self.persistence.dir {
+            Some(_) => OnLoss::Manual,
+            None => OnLoss::Auto,
+        })
+    }
+
+    /// A copy without credentials, for output.
+    #[must_use]
+    pub fn redacted(&self) -> Self {
+        let mut config = self.clone();
+        let endpoint = &mut config.telemetry.traces.endpoint;
+        *endpoint = endpoint.as_deref().map(credentials::redact_url);
+        config
+    }
+
     pub fn on_stop(&self) -> OnStop {
         self.node.on_stop.unwrap_or(match self.persistence.dir {
             Some(_) => OnStop::Stay,
@@ -746,6 +771,14 @@ impl SecurityConfig {
     /// Whether a secret, a certificate or users are configured.
     pub const fn has_any(&self) -> bool {
         self.secret_file.is_some() || self.users_file.is_some() || self.certificate_file.is_some()
+    }
+
+    /// Whether a node that listens on `bind` serves clients on other machines that have neither a token nor a client
+    /// certificate.
+    pub fn admits_anonymous_clients(&self, bind: &[IpAddr]) -> bool {
+        let has_credentials = self.users_file.is_some() || self.client_ca_file.is_some();
+        let authenticates = has_credentials && self.mode() == SecurityMode::Require;
+        !authenticates && !bind.iter().all(IpAddr::is_loopback)
     }
 
     /// The configured mode. By default `Require` if a secret, a certificate or users are configured, and `Off`

@@ -568,3 +568,64 @@ fn unusable_opentelemetry_variables_do_not_affect_the_others() {
     assert_eq!(protocol("http/protobuf"), None);
     assert_eq!(protocol("GRPC"), endpoint);
 }
+
+#[test]
+fn losses_wait_for_an_operator_by_default_only_with_a_data_directory() {
+    use crate::OnLoss::{Auto, Manual};
+    for (text, expected) in [
+        ("", Auto),
+        ("cluster: {on_loss: manual}", Manual),
+        ("persistence: {dir: data}", Manual),
+        ("persistence: {dir: data}\ncluster:\n  on_loss:\n", Manual),
+        ("persistence: {dir: data}\ncluster: {on_loss: auto}", Auto),
+    ] {
+        assert_eq!(of_text(text).unwrap().on_loss(), expected, "{text}");
+    }
+}
+
+#[test]
+fn no_output_has_the_credentials_of_a_collector() {
+    let printed = |loaded: Result<Loaded, ConfigError>| match loaded {
+        Ok(loaded) => {
+            let warnings = loaded.ignored.iter().map(ToString::to_string);
+            crate::print(&loaded.config) + &warnings.collect::<String>()
+        }
+        Err(error) => error.to_string(),
+    };
+    for url in [
+        "http://me:hunter2@collector:4317",
+        "https://me:hunter2@collector",
+        "me:hunter2@collector:4317",
+        "http://me:hunter2/ hunter2@collector",
+        "http://collector/?key=hunter2",
+    ] {
+        let mut outputs = Vec::new();
+        for line in [
+            "traces: {endpoint: 'URL'}",
+            "traces: {endpont: 'URL'}",
+            "traces: {endpoint: 'URL}",
+            "traces: URL",
+            "traces:URL",
+            "traces: {headers: hunter2}",
+        ] {
+            let text = format!("telemetry:\n  {}\n", line.replace("URL", url));
+            let file = ConfigFile::parse(&PathBuf::from("n.yaml"), text);
+            outputs.push(printed(file.and_then(|file| {
+                merge_sources(Some(file), BTreeMap::new(), Vec::new())
+            })));
+        }
+        for name in [
+            "OTEL_EXPORTER_OTLP_ENDPOINT",
+            "SHARD_CACHE__TELEMETRY__TRACES__ENDPOINT",
+        ] {
+            for protocol in ["grpc", "http/protobuf"] {
+                let variables = [(name, url), ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)];
+                let variables = variables.map(|(name, text)| (name.to_owned(), text.to_owned()));
+                outputs.push(printed(merge_sources(None, variables.into(), Vec::new())));
+            }
+        }
+        for output in outputs {
+            assert!(!output.contains("hunter2"), "{url}: {output}");
+        }
+    }
+}

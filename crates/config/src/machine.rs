@@ -43,6 +43,11 @@ pub fn hostname() -> String {
     }
 }
 
+/// Whether this process runs in a Kubernetes pod. The kubelet sets this variable in every container.
+pub(super) fn is_pod() -> bool {
+    super::environment::variable("KUBERNETES_SERVICE_HOST").is_some()
+}
+
 /// As [`cpu_quota`], but reads `proc` and `sys` from the directory `root` instead of `/`.
 fn cpu_quota_below(root: &Path) -> Option<f64> {
     let cgroups = read(&root.join("proc/self/cgroup"))?;

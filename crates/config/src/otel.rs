@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::{
+    credentials::redact_field,
     fields::Config,
     overrides::{EnvironmentValues, variable_override, variable_problem, with_override},
 };
@@ -98,14 +99,15 @@ pub(super) fn of_environment(
         let Some(text) = given(name).filter(|_| !switched_off || field == "enabled") else {
             continue;
         };
+        let path = format!("telemetry.traces.{field}");
+        let shown = redact_field(&path, text);
         if let (Some((protocol, configured)), "endpoint") = (protocol, field) {
             let message = format!(
-                "`{text}` is ignored: {protocol} is `{configured}`, and nodes support only {PROTOCOL} (usually port 4317)"
+                "`{shown}` is ignored: {protocol} is `{configured}`, and nodes support only {PROTOCOL} (usually port 4317)"
             );
             values.ignored.push(variable_problem(name, message));
             continue;
         }
-        let path = format!("telemetry.traces.{field}");
         let value = match form.read(text) {
             Ok(None) => continue,
             Ok(Some(text)) => Ok(variable_override(name, path, &text)),
@@ -117,7 +119,7 @@ pub(super) fn of_environment(
                 values.overrides.push(value);
             }
             Err(reason) => {
-                let message = format!("`{text}` is invalid and ignored: {reason}");
+                let message = format!("`{shown}` is invalid and ignored: {reason}");
                 values.ignored.push(variable_problem(name, message));
             }
         }

@@ -4,7 +4,9 @@ use std::{ffi::OsStr, net::IpAddr, time::Duration};
 
 use shard_cache_membership::record::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
 
-use super::{advertise::Advertise, durations::format_duration, units::format_size};
+use super::{
+    advertise::Advertise, credentials::redact_url, durations::format_duration, units::format_size,
+};
 
 /// Longest cluster id, in bytes.
 const CLUSTER_ID_BYTES_MAX: usize = 64;
@@ -97,6 +99,18 @@ pub(super) fn seeds(seeds: &[String]) -> Vec<String> {
     too_many.into_iter().chain(invalid).collect()
 }
 
+pub(super) fn allowed_hosts(hosts: &[String]) -> Vec<String> {
+    let is_host = |host: &&String| *host == "*" || host.parse::<Advertise>().is_ok();
+    let invalid = hosts.iter().filter(|host| !is_host(host));
+    invalid
+        .map(|host| {
+            format!(
+                "`{host}` is neither a host name, such as cache.example.com, nor * for all names"
+            )
+        })
+        .collect()
+}
+
 pub(super) fn cluster_id(id: &str) -> Option<String> {
     identifier(id, 1, CLUSTER_ID_BYTES_MAX)
 }
@@ -157,7 +171,7 @@ pub(super) fn otlp_endpoint(endpoint: &Option<String>) -> Option<String> {
     });
     (!is_collector).then(|| {
         format!(
-            "`{endpoint}` is not an http URL, such as http://127.0.0.1:4317. TLS is not supported: use a collector on the same machine"
+            "`{}` is not an http URL, such as http://127.0.0.1:4317. TLS is not supported: use a collector on the same machine", redact_url(endpoint)
         )
     })
 }

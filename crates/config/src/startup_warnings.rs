@@ -1,9 +1,8 @@
-//! Warnings about settings that exceed what the machine or the environment allows. They are not errors, because a node
-//! may never use as much memory or time as its settings allow.
+//! Warnings about valid settings that probably do not suit the machine or the environment.
 
 use std::time::Duration;
 
-use super::{durations::format_duration, fields::Config, units::format_size};
+use super::{durations::format_duration, fields::Config, machine, units::format_size};
 
 /// A node may use more memory than `server.cache.max_memory`. The excess is up to `max_memory / OVERHEAD_DIVISOR +
 /// OVERHEAD_BYTES`.
@@ -16,10 +15,46 @@ const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
 /// Warnings at the start of a node. Each says which field to change. `memory_bytes` is the memory of the machine or
 /// container.
 pub fn startup_warnings(config: &Config, memory_bytes: u64) -> Vec<String> {
-    [memory(config, memory_bytes), grace(config)]
-        .into_iter()
-        .flatten()
-        .collect()
+    warnings(config, memory_bytes, machine::is_pod())
+}
+
+fn warnings(config: &Config, memory_bytes: u64, is_pod: bool) -> Vec<String> {
+    [
+        memory(config, memory_bytes),
+        grace(config),
+        anonymous_clients(config),
+        missing_seed(config, is_pod),
+    ]
+    .into_iter()
+    .flatten()
+    .collect()
+}
+
+fn anonymous_clients(config: &Config) -> Option<String> {
+    let security = &config.security;
+    let remedy = if security.users_file.is_some() || security.client_ca_file.is_some() {
+        "Set security.mode to require"
+    } else {
+        "Create users with `shard-cache user new` and set security.users_file, or set server.bind to 127.0.0.1"
+    };
+    security.admits_anonymous_clients(&config.server.bind).then(|| {
+        format!(
+            "this node admits anonymous clients from other machines: any client that can connect may read, change and delete \
+             all keys. {remedy}"
+        )
+    })
+}
+
+fn missing_seed(config: &Config, is_pod: bool) -> Option<String> {
+    let cluster = &config.cluster;
+    (is_pod && cluster.seeds.is_empty() && cluster.min_members.is_none()).then(|| {
+        format!(
+            "this Kubernetes pod has no seed, so it forms a cluster of its own, and shares no keys with the other pods of its \
+             StatefulSet. Set cluster.seeds (SHARD_CACHE_SEED) to a headless Service of the pods that has \
+             publishNotReadyAddresses, such as shard-cache-nodes:{}. For a single node, set cluster.min_members to 1",
+            config.server.gossip.port
+        )
+    })
 }
 
 fn memory(config: &Config, allowed: u64) -> Option<String> {
@@ -68,12 +103,43 @@ mod tests {
     fn warnings_of(change: impl FnOnce(&mut Config)) -> Vec<String> {
         let mut config = Config::default();
         change(&mut config);
-        startup_warnings(&config, GIB)
+        warnings(&config, GIB, false)
     }
 
     #[test]
     fn the_defaults_cause_no_warning() {
-        assert_eq!(startup_warnings(&Config::default(), 1), [""; 0]);
+        assert_eq!(warnings(&Config::default(), 1, false), [""; 0]);
+    }
+
+    #[test]
+    fn anonymous_clients_from_other_machines_are_reported_with_the_remedy() {
+        let tls = "certificate_file: c, key_file: k";
+        for (bind, security, remedy) in [
+            ("127.0.0.2, '::1'", "", None),
+            ("0.0.0.0", "", Some("security.users_file")),
+            (
+                "127.0.0.1, 10.0.0.5",
+                "secret_file: s",
+                Some("security.users_file"),
+            ),
+            ("'::'", tls, Some("security.users_file")),
+            ("'::'", "users_file: u, mode: send", Some("mode to require")),
+            ("'::'", "users_file: u", None),
+            ("'::'", &format!("{tls}, client_ca_file: a"), None),
+        ] {
+            let text = format!("server: {{bind: [{bind}]}}\nsecurity: {{{security}}}");
+            let found = warnings(&crate::of_text(&text).unwrap(), GIB, false);
+            assert_eq!(found.len(), usize::from(remedy.is_some()), "{text}");
+            assert!(remedy.is_none_or(|it| found[0].contains(it)), "{found:?}");
+        }
+    }
+
+    #[test]
+    fn a_pod_needs_a_seed_or_a_number_of_members() {
+        let of = |text| warnings(&crate::of_text(text).unwrap(), GIB, true);
+        assert!(of("").concat().contains("Set cluster.seeds"));
+        assert_eq!(of("cluster: {seeds: 'nodes:7946'}"), [""; 0]);
+        assert_eq!(of("cluster: {min_members: 1}"), [""; 0]);
     }
 
     #[test]

@@ -2,18 +2,17 @@
 
 use std::{
     collections::BTreeMap,
-    fs,
     path::{Path, PathBuf},
 };
 
 use serde::{Deserialize, de::IgnoredAny};
 use serde_saphyr::{DefaultMessageFormatter, Error as YamlError, MessageFormatter as _, Spanned};
-use shard_cache_node::config::{ConfigError, Origin, Problem};
+use shard_cache_node::config::{ConfigError, Origin, Problem, read_text};
 
 use super::{Scenario, check};
 
 /// Maximum size of a file, in bytes.
-const FILE_BYTES_MAX: usize = 4 << 20;
+const FILE_BYTES_MAX: u64 = 4 << 20;
 
 /// Reads a scenario.
 ///
@@ -24,11 +23,7 @@ pub fn read_file(file: &Path) -> Result<Scenario, ConfigError> {
         let file = file.to_owned();
         Problem::new(Origin::Unreadable { file }, message)
     };
-    let text =
-        fs::read_to_string(file).map_err(|error| unreadable(format!("cannot be read: {error}")))?;
-    if text.len() > FILE_BYTES_MAX {
-        return Err(unreadable(format!("larger than {FILE_BYTES_MAX} bytes")).into());
-    }
+    let text = read_text(file, FILE_BYTES_MAX).map_err(|error| unreadable(error.to_string()))?;
     parse(file, &text)
 }
 

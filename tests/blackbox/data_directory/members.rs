@@ -2,12 +2,9 @@
 
 use super::*;
 
-/// Starts nodes with `cluster.on_loss: manual`, and writes the value "old".
+/// Starts nodes with the default `cluster.on_loss`, which is `manual`, and writes the value "old".
 async fn manual_cluster(scratch: &Scratch, names: &[&str], min_members: usize) -> Cluster {
-    let launch = |name: &&str| {
-        let launch = scratch.launch(name, name, min_members);
-        launch.setting("cluster.on_loss", "manual")
-    };
+    let launch = |name: &&str| scratch.launch(name, name, min_members);
     let cluster = Cluster::launch(names.iter().map(launch)).await;
     cluster.wait_until_safe().await;
     set(&cluster[0], KEYS, "old").await;
