@@ -11,12 +11,13 @@ use super::{
     output::{self, Format, OutputArguments},
     variables,
 };
-use crate::config;
+use crate::{config, security::SecuritySettings};
 
 /// Check or print a configuration, or write an example.
 #[derive(Debug, Subcommand)]
 pub(super) enum ConfigCommand {
-    /// Check a configuration file together with the environment variables.
+    /// Check a configuration file together with the environment variables, and the secret, users and certificate files
+    /// that they name.
     ///
     /// Prints each problem with its place, and exits with 7 if there are any.
     Check {
@@ -26,7 +27,7 @@ pub(super) enum ConfigCommand {
         #[command(flatten)]
         output: OutputArguments,
     },
-    /// Print the effective configuration: defaults, file and environment variables.
+    /// Print the effective configuration: defaults, file and environment variables. Credentials are hidden.
     Print {
         /// The configuration file.
         #[arg(
@@ -61,7 +62,12 @@ pub(super) fn run(command: ConfigCommand) -> Result<Exit, Failure> {
 
 fn check(file: Option<PathBuf>, format: Format) -> Result<(), Failure> {
     let name = file.as_ref().map(|file| file.display().to_string());
-    output::warn(&variables::load(file, Vec::new())?.ignored);
+    let config::Loaded {
+        config, ignored, ..
+    } = variables::load(file, Vec::new())?;
+    output::warn(&ignored);
+    SecuritySettings::of(&config.cluster.id, &config.security)
+        .map_err(|error| Failure::new(Exit::ConfigInvalid, "CONFIG_INVALID", error.to_string()))?;
     match format {
         Format::Table => {
             let name = name.as_deref().unwrap_or("defaults and environment");
@@ -82,7 +88,7 @@ fn print(file: Option<PathBuf>, origin: bool, format: Format) -> Result<(), Fail
         }
         Format::Table => output::write(config::print(&loaded.config).as_bytes()),
         Format::Json | Format::Jsonl => {
-            let mut document = json!({ "config": loaded.config });
+            let mut document = json!({ "config": loaded.config.redacted() });
             if origin {
                 let origins = loaded.origins.iter();
                 let named: BTreeMap<_, _> = origins

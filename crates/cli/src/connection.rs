@@ -1,7 +1,6 @@
 //! Connection flags of client commands, and their runtime.
 
 use std::{
-    fs,
     future::Future,
     io,
     path::{Path, PathBuf},
@@ -21,8 +20,11 @@ use super::{
 };
 use crate::{
     clock::{Clock, SystemClock},
-    config::{parse_boolean, parse_timeout},
+    config::{TextError, parse_boolean, parse_timeout, read_pem, read_text},
 };
+
+/// Largest file with a token or a password that is read, in bytes.
+const PASSWORD_BYTES_MAX: u64 = 64 * 1024;
 
 /// Options of commands that send requests to a node.
 #[derive(Debug, Args)]
@@ -66,25 +68,40 @@ pub struct CredentialArguments {
     certificate_file: Option<PathBuf>,
 }
 
+/// Reads a file with a token or a password, if one is set. Removes the line ends at its end.
+pub(crate) fn password(file: Option<&Path>) -> Result<Option<String>, Failure> {
+    let text = read(file, |file| read_text(file, PASSWORD_BYTES_MAX))?;
+    Ok(text.map(|text| text.trim_end_matches('\n').to_owned()))
+}
+
+/// Reads a file with certificates or keys, if one is set.
+pub(crate) fn pem(file: Option<&Path>) -> Result<Option<String>, Failure> {
+    read(file, read_pem)
+}
+
 /// Reads a file, if one is set. An empty path counts as not set.
-pub fn read(file: Option<&Path>) -> Result<Option<String>, Failure> {
+fn read(
+    file: Option<&Path>,
+    reader: fn(&Path) -> Result<String, TextError>,
+) -> Result<Option<String>, Failure> {
     let Some(file) = file.filter(|file| !file.as_os_str().is_empty()) else {
         return Ok(None);
     };
-    let text = fs::read_to_string(file);
-    text.map(Some)
-        .map_err(|error| Failure::system(&file.display().to_string(), &error))
+    reader(file)
+        .map(Some)
+        .map_err(|error| Failure::failed(format!("{}: {error}", file.display())))
 }
 
 impl CredentialArguments {
+    /// The token of the user. An empty file counts as no token.
     pub(crate) fn token(&self) -> Result<Option<String>, Failure> {
-        read(self.token_file.as_deref())
+        Ok(password(self.token_file.as_deref())?.filter(|token| !token.trim().is_empty()))
     }
 
     /// Options for TLS. `None` for an unencrypted connection.
     pub(crate) fn tls(&self) -> Result<Option<TlsOptions>, Failure> {
-        let identity = read(self.certificate_file.as_deref())?;
-        let Some(authorities) = read(self.ca_file.as_deref())? else {
+        let identity = pem(self.certificate_file.as_deref())?;
+        let Some(authorities) = pem(self.ca_file.as_deref())? else {
             return match identity {
                 None => Ok(None),
                 Some(_) => Err(Failure::new(

@@ -1,14 +1,14 @@
 //! `shard-cache user`.
 
-use std::{fs::File, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf};
+use std::path::PathBuf;
 
-use clap::{Subcommand, ValueEnum, builder::StringValueParser};
+use clap::{Subcommand, ValueEnum, builder::NonEmptyStringValueParser};
 
 use super::{
     exit::{Exit, Failure},
     forms, output,
 };
-use crate::security::{Token, check_users};
+use crate::security::{Token, add_user};
 
 /// Manage users, which authenticate with a token.
 #[derive(Debug, Subcommand)]
@@ -24,8 +24,8 @@ pub enum UserCommand {
         /// and metrics.
         #[arg(long = "right", value_name = "RIGHT", value_delimiter = ',', value_parser = forms::keyword::<Right>())]
         rights: Vec<Right>,
-        /// Restrict the permissions to keys with this prefix. Repeat the flag for several.
-        #[arg(long = "prefix", value_name = "PREFIX", value_parser = StringValueParser::new())]
+        /// Restrict read and write to keys with this prefix. Repeat the flag for several.
+        #[arg(long = "prefix", value_name = "PREFIX", value_parser = NonEmptyStringValueParser::new())]
         prefixes: Vec<String>,
         /// How nodes answer the user's read-only Redis commands, instead of server.resp.reads.
         #[arg(long, value_name = "MODE", value_parser = forms::keyword::<Reads>())]
@@ -73,14 +73,7 @@ pub fn run(command: &UserCommand) -> Result<Exit, Failure> {
     if let Some(mode) = reads.and_then(|it| it.to_possible_value()) {
         entry.push_str(&format!("  reads: {}\n", mode.get_name()));
     }
-    check_users(users, &entry)?;
-    let written = File::options()
-        .create(true)
-        .append(true)
-        .mode(0o600)
-        .open(users)
-        .and_then(|mut file| file.write_all(entry.as_bytes()));
-    written.map_err(|error| Failure::system(&users.display().to_string(), &error))?;
+    add_user(users, &entry)?;
     output::write_line(token.as_str())?;
     Ok(Exit::Ok)
 }

@@ -29,7 +29,7 @@ pub use self::{
     ports::ClientPorts,
     secret::Secret,
     stream::Stream,
-    users::{Token, TokenHash, check_users},
+    users::{Token, TokenHash, add_user},
 };
 use crate::config::{SecurityConfig, TextError, read_text};
 
@@ -71,19 +71,27 @@ impl SecurityError {
     }
 }
 
-/// Reads a text file. `invalid` creates the error for a file that is too large or not UTF-8.
+/// Reads a text file. `invalid` creates the error for a file that is too large or not text.
 fn read_file(
     file: &Path,
     bytes_max: u64,
     invalid: fn(&Path, String) -> SecurityError,
 ) -> Result<String, SecurityError> {
-    read_text(file, bytes_max).map_err(|error| match error {
+    read_text(file, bytes_max).map_err(|error| text_error(file, error, invalid))
+}
+
+fn text_error(
+    file: &Path,
+    error: TextError,
+    invalid: fn(&Path, String) -> SecurityError,
+) -> SecurityError {
+    match error {
         TextError::Unreadable(source) => SecurityError::Unreadable {
             file: file.to_owned(),
             source,
         },
         other => invalid(file, other.to_string()),
-    })
+    }
 }
 
 /// A change in the contents of the security files, for the log and for the response to a request to reload the

@@ -8,7 +8,7 @@
 //! certificate. If `security.mode` is `require`, the module `access` then rejects all requests of this client except
 //! health probes.
 
-use std::{fs, io, net::IpAddr, path::Path, sync::Arc, time::Duration};
+use std::{io, net::IpAddr, path::Path, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use der::{
@@ -28,11 +28,12 @@ use super::{
     SecurityError,
     peers::{AcceptError, HandshakeLimiter, begins_with_handshake},
     stream::Stream,
+    text_error,
     tls::provider,
 };
 use crate::{
     clock::Clock,
-    config::{SecurityConfig, SecurityMode},
+    config::{SecurityConfig, SecurityMode, read_pem},
 };
 
 /// Accepts client connections. Its certificates and settings can change while the node runs.
@@ -218,10 +219,9 @@ fn element(sequence: AnyRef<'_>, index: usize) -> der::Result<AnyRef<'_>> {
 }
 
 fn read(file: &Path) -> Result<Vec<u8>, SecurityError> {
-    fs::read(file).map_err(|source| SecurityError::Unreadable {
-        file: file.to_owned(),
-        source,
-    })
+    let invalid = |file: &Path, problem| SecurityError::invalid(file, format!("is {problem}"));
+    let text = read_pem(file).map_err(|error| text_error(file, error, invalid))?;
+    Ok(text.into_bytes())
 }
 
 #[cfg(test)]

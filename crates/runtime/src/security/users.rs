@@ -6,13 +6,15 @@
 use std::{
     collections::{BTreeSet, HashMap},
     fmt::{self, Write as _},
-    io,
+    fs::{self, File},
+    io::{self, Write as _},
+    os::unix::fs::OpenOptionsExt as _,
     path::Path,
     sync::Arc,
 };
 
 use ring::digest::{SHA256, digest};
-use serde::Deserialize;
+use serde::{Deserialize, Deserializer};
 
 use super::{
     SecurityError,
@@ -132,8 +134,19 @@ struct Entry {
     token: String,
     #[serde(default)]
     rights: Vec<Right>,
+    /// `None` only if the entry does not have the field.
+    #[serde(default, deserialize_with = "listed_prefixes")]
     prefixes: Option<Vec<String>>,
     reads: Option<Reads>,
+}
+
+/// Reads a list in which null stands for no prefix, as the whole list or as an element. YAML has null where a prefix is
+/// commented out.
+fn listed_prefixes<'de, D: Deserializer<'de>>(
+    deserializer: D,
+) -> Result<Option<Vec<String>>, D::Error> {
+    let listed = Option::<Vec<Option<String>>>::deserialize(deserializer)?;
+    Ok(Some(listed.into_iter().flatten().flatten().collect()))
 }
 
 impl Users {
@@ -169,6 +182,16 @@ impl Users {
                 return Err(format!("duplicate user `{name}`"));
             }
             let has = |right| rights.contains(&right);
+            if entry.prefixes.iter().flatten().any(String::is_empty) {
+                return Err(format!(
+                    "`{name}` has an empty prefix, which matches all keys: remove it, or omit all prefixes to allow all keys"
+                ));
+            }
+            if has(Right::Admin) && entry.prefixes.is_some() {
+                return Err(format!(
+                    "`{name}` has prefixes, but `admin` allows all keys: remove the prefixes, or use `read` and `write`"
+                ));
+            }
             let user = User {
                 reads: has(Right::Read),
                 writes: has(Right::Write),
@@ -200,8 +223,9 @@ impl Users {
     }
 }
 
-/// Checks that the users file would be valid with `entry` appended. A missing file counts as empty.
-pub fn check_users(file: &Path, entry: &str) -> Result<(), SecurityError> {
+/// Appends `entry` to the users file, unless that would make it invalid. Creates a missing file with mode 0600, and
+/// converts a file in UTF-16 to UTF-8.
+pub fn add_user(file: &Path, entry: &str) -> Result<(), SecurityError> {
     let text = match read_file(file, FILE_BYTES_MAX, invalid) {
         Err(SecurityError::Unreadable { source, .. })
             if source.kind() == io::ErrorKind::NotFound =>
@@ -210,13 +234,28 @@ pub fn check_users(file: &Path, entry: &str) -> Result<(), SecurityError> {
         }
         text => text?,
     };
-    let is_line = text.is_empty() || text.ends_with('\n');
-    let problem = match Users::parse(&format!("{text}{entry}")) {
-        Ok(_) if is_line => return Ok(()),
-        Ok(_) => "the last line does not end with a newline".to_owned(),
-        Err(problem) => problem,
+    let line_end = if text.is_empty() || text.ends_with('\n') {
+        ""
+    } else {
+        "\n"
     };
-    Err(invalid(file, problem))
+    let added = format!("{line_end}{entry}");
+    let whole = format!("{text}{added}");
+    Users::parse(&whole).map_err(|problem| invalid(file, problem))?;
+    let written = if fs::read(file).is_ok_and(|bytes| str::from_utf8(&bytes).is_err()) {
+        fs::write(file, whole)
+    } else {
+        let opened = File::options()
+            .create(true)
+            .append(true)
+            .mode(0o600)
+            .open(file);
+        opened.and_then(|mut opened| opened.write_all(added.as_bytes()))
+    };
+    written.map_err(|source| SecurityError::Unwritable {
+        file: file.to_owned(),
+        source,
+    })
 }
 
 fn invalid(file: &Path, problem: String) -> SecurityError {
@@ -245,6 +284,37 @@ mod tests {
     }
 
     #[test]
+    fn prefixes_without_entries_allow_no_key() {
+        let token = Token::generate().unwrap();
+        let entry = token.entry("a", "[read]", &[]);
+        let covers = |prefixes: &str, key: &str| {
+            let users = Users::parse(&format!("{entry}{prefixes}")).unwrap();
+            let user = users
+                .find(&TokenHash::of(token.as_str().as_bytes()))
+                .unwrap();
+            user.covers(key.as_bytes())
+        };
+        assert!(covers("", "payroll"));
+        for list in [
+            "",
+            " ~",
+            " null",
+            " []",
+            " [~]",
+            "\n    # - shop",
+            "\n    - # shop",
+        ] {
+            let prefixes = format!("  prefixes:{list}\n");
+            assert!(
+                !covers(&prefixes, "payroll") && !covers(&prefixes, "~"),
+                "{list}"
+            );
+        }
+        let partly = "  prefixes:\n    -\n    - shop\n";
+        assert!(covers(partly, "shop:1") && !covers(partly, "payroll"));
+    }
+
+    #[test]
     fn empty_files_are_valid_and_errors_name_the_cause() {
         for text in ["", "# no users yet\n", "---\n", "[]"] {
             assert_eq!(
@@ -264,6 +334,11 @@ mod tests {
             ),
             (entry.replace("[read]", "[root]"), "root"),
             (entry.replace("rights", "right"), "right"),
+            (format!("{entry}  prefixes: [a, '']\n"), "an empty prefix"),
+            (
+                entry.replace("[read]", "[admin]") + "  prefixes: [a]\n",
+                "`admin` allows all keys",
+            ),
             (
                 format!("{entry}{}", entry.replace("\"a\"", "\"b\"")),
                 "has the same token",

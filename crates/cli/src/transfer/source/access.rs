@@ -1,13 +1,17 @@
 //! The credentials and certificates for a source, from its URL and from flags.
 
-use std::{fs, path::PathBuf, time::Duration};
+use std::{
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use clap::Args;
 use shard_cache_client::raw::Dialer;
 
 use super::location::Url;
 use crate::{
-    connection::read,
+    config::read_pem,
+    connection::{password, pem},
     exit::Failure,
     transfer::{
         link::{Access, host_of},
@@ -44,17 +48,12 @@ pub(super) fn credentials(user: Option<Vec<u8>>, password: Option<Vec<u8>>) -> V
 
 impl SourceArguments {
     pub(super) fn access(&self, url: &Url, timeout: Duration) -> Result<Access, Failure> {
-        let credentials = match read(self.source_password_file.as_deref())? {
+        let credentials = match password(self.source_password_file.as_deref())? {
             // A single name before the `@` is then the user.
-            Some(text) => {
-                let password = text
-                    .trim_start_matches('\u{feff}')
-                    .trim_end_matches(['\r', '\n']);
-                credentials(
-                    url.user.clone().or(url.password.clone()),
-                    Some(password.into()),
-                )
-            }
+            Some(password) => credentials(
+                url.user.clone().or(url.password.clone()),
+                Some(password.into()),
+            ),
             None => credentials(url.user.clone(), url.password.clone()),
         };
         Ok(Access {
@@ -66,16 +65,14 @@ impl SourceArguments {
     }
 
     fn tls(&self, url: &Url) -> Result<Option<Tls>, Failure> {
-        let authorities = read(self.source_ca_file.as_deref().or(url.ca_file.as_deref()))?;
+        let authorities = pem(self.source_ca_file.as_deref().or(url.ca_file.as_deref()))?;
         let mut identity = String::new();
         for file in self
             .source_certificate_file
             .iter()
             .chain(&url.identity_files)
         {
-            identity.extend(
-                read(Some(file))?.map(|it| it.trim_start_matches('\u{feff}').to_owned() + "\n"),
-            );
+            identity.extend(pem(Some(file))?.map(|it| it + "\n"));
         }
         if !url.is_tls && authorities.is_none() && identity.is_empty() {
             return Ok(None);
@@ -83,13 +80,10 @@ impl SourceArguments {
         let of_system = || {
             SYSTEM_AUTHORITIES
                 .iter()
-                .find_map(|path| fs::read_to_string(path).ok())
+                .find_map(|path| read_pem(Path::new(path)).ok())
         };
         let authorities = authorities.or_else(of_system).unwrap_or_default();
-        let files = (
-            authorities.trim_start_matches('\u{feff}').as_bytes(),
-            identity.as_bytes(),
-        );
+        let files = (authorities.as_bytes(), identity.as_bytes());
         let tls = Tls::new(
             url.verification,
             url.addresses.iter().map(|it| host_of(it)),
