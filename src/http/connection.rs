@@ -40,7 +40,7 @@ use crate::{
         AcceptedConnection, ApiError, OpenConnection, Origin, RequestGuard, accept, is_local,
         transit::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES},
     },
-    security::{Access, Denied},
+    security::{Access, Denied, Stream},
     telemetry::{AccessDenial, ConnectionEnd},
     workers::IoThreads,
 };
@@ -96,6 +96,9 @@ struct Connection {
     address: SocketAddr,
     origin: Arc<Origin>,
     is_certified: bool,
+    /// Whether the port listens on a loopback address, and the connection has no TLS. With TLS, a browser itself checks
+    /// the host name against the certificate.
+    checks_host: bool,
     socket: Socket,
     open: Arc<OpenConnection>,
     unread: Arc<BodyTracker>,
@@ -130,7 +133,9 @@ pub async fn serve(
     io_threads: IoThreads,
     stop: impl Future<Output = ()>,
 ) {
-    let serve = |connection, closing| serve_connection(Arc::clone(&port), connection, closing);
+    let is_loopback = listener.local_addr().is_ok_and(is_local);
+    let serve =
+        |connection, closing| serve_connection(Arc::clone(&port), is_loopback, connection, closing);
     accept(
         listener,
         &port.guard.connections,
@@ -144,6 +149,7 @@ pub async fn serve(
 
 async fn serve_connection(
     port: Arc<Port>,
+    is_loopback: bool,
     accepted: AcceptedConnection,
     closing: CancellationToken,
 ) {
@@ -164,6 +170,7 @@ async fn serve_connection(
         address,
         origin: Arc::new(Origin::new(crate::telemetry::Api::Http, Some(address))),
         is_certified: stream.is_certified(),
+        checks_host: is_loopback && matches!(stream, Stream::Plain(_)),
         socket: Socket::new(stream, Arc::clone(&open), transit, clock),
         open,
     });
@@ -174,6 +181,13 @@ async fn serve_connection(
         () = closing.cancelled() => {}
         () = connection.port.guard.clock.sleep(LAST_RESPONSE_TIMEOUT) => {}
     }
+}
+
+fn is_probe(request: &Parts) -> bool {
+    matches!(
+        request.uri.path(),
+        "/health" | "/livez" | "/readyz" | "/startupz"
+    )
 }
 
 impl Connection {
@@ -240,8 +254,7 @@ impl Connection {
         if path.starts_with("/v1/") {
             return access;
         }
-        let is_probe = matches!(path, "/health" | "/livez" | "/readyz" | "/startupz");
-        if is_probe || self.port.console.is_public(request) {
+        if is_probe(request) || self.port.console.is_public(request) {
             return Ok(access.unwrap_or(Access::Unauthenticated(Denied::WrongToken)));
         }
         let access = access?;
@@ -251,11 +264,38 @@ impl Connection {
         Ok(access)
     }
 
+    /// Refuses requests that a page of another site may have made a browser send, and returns the reason. A health
+    /// probe under a foreign host name is served, but loses its access to details.
+    fn browser_refusal(
+        &self,
+        request: &Parts,
+        access: &mut Result<Access, ApiError>,
+    ) -> Option<String> {
+        if browser::is_cross_site_change(request) {
+            return Some(
+                "a page of another site may not change anything (Sec-Fetch-Site is cross-site)"
+                    .to_owned(),
+            );
+        }
+        if !self.checks_host || !matches!(access, Ok(Access::Open)) {
+            return None;
+        }
+        let host = browser::foreign_host(request, &self.port.guard.accounts)?;
+        *access = Ok(Access::Unauthenticated(Denied::NoToken));
+        (!is_probe(request)).then(|| {
+            format!(
+                "the header Host or Origin names `{host}`, which may be a page of another site: use localhost, or add the name \
+                 to security.allowed_hosts"
+            )
+        })
+    }
+
     async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
         self.open.note_request();
         let (mut parts, body) = request.into_parts();
         let is_http1 = parts.version <= Version::HTTP_11;
-        let access = self.access(&parts);
+        let mut access = self.access(&parts);
+        let refusal = self.browser_refusal(&parts, &mut access);
         let caller = Caller {
             // Requests for keys do not depend on the client's location, so they skip the check.
             is_local: !parts.uri.path().starts_with("/v1/")
@@ -277,24 +317,21 @@ impl Connection {
             .headers
             .get(header::CONNECTION)
             .is_some_and(|value| value.as_bytes().eq_ignore_ascii_case(b"close"));
-        let is_cross_site = browser::is_cross_site_change(&parts);
         let is_browser =
             self.port.guard.accounts.expects_credentials() && browser::is_browser(&parts.headers);
         let request = Request::from_parts(parts, body);
-        let mut response = match access {
-            _ if is_cross_site => {
-                let message =
-                    "a page of another site may not change anything (Sec-Fetch-Site is cross-site)";
+        let mut response = match (refusal, access) {
+            (Some(message), _) => {
                 self.port
                     .guard
                     .metrics
                     .access_denied
                     .get(AccessDenial::Right)
                     .inc();
-                failure(StatusCode::FORBIDDEN, "PERMISSION_DENIED", message)
+                failure(StatusCode::FORBIDDEN, "PERMISSION_DENIED", &message)
             }
-            Ok(_) => self.port.router.clone().call(request).await?,
-            Err(error) => responses::refused(&error),
+            (None, Ok(_)) => self.port.router.clone().call(request).await?,
+            (None, Err(error)) => responses::refused(&error),
         };
         let headers = response.headers_mut();
         // With `Basic`, a browser would ask for a password, and then add it to the requests of any page.

@@ -444,7 +444,9 @@ fn inline_command(input: &mut BytesMut) -> Result<Option<Vec<Vec<u8>>>, Protocol
         .ok_or(ProtocolError::UnbalancedQuotes)?;
     let is_http =
         |word: &Vec<u8>| word.eq_ignore_ascii_case(b"post") || word.eq_ignore_ascii_case(b"host:");
-    if words.first().is_some_and(is_http) {
+    // A page chooses the method, so that `DEL /key HTTP/1.1` would be both a request line and a command.
+    let is_request_line = matches!(&words[..], [_, target, version] if target.starts_with(b"/") && version.starts_with(b"HTTP/1."));
+    if is_request_line || words.first().is_some_and(is_http) {
         return Err(ProtocolError::Http);
     }
     Ok(Some(words))
@@ -538,6 +540,7 @@ mod tests {
             (b"*1\r\n$536870913\r\n", ProtocolError::Length),
             (b"set k \"a\r\n", ProtocolError::UnbalancedQuotes),
             (b"POST / HTTP/1.1\r\n", ProtocolError::Http),
+            (b"DEL /key HTTP/1.1\r\n", ProtocolError::Http),
             (&[b'x'; LINE_BYTES_MAX + 1], ProtocolError::LongInline),
         ] {
             assert_eq!(parsed(&[sent]), Err(error));

@@ -26,7 +26,7 @@ use super::{
     users::{TokenHash, User, Users},
 };
 use crate::{
-    config::{SecurityConfig, SecurityMode},
+    config::{Advertise, SecurityConfig, SecurityMode},
     key::Database,
 };
 
@@ -197,13 +197,20 @@ pub(super) struct AccountSettings {
     /// Whether clients without valid credentials are rejected (`security.mode` is `require`). Otherwise they are served
     /// as if no credentials were required.
     is_required: bool,
+    /// `security.allowed_hosts`, without ports.
+    allowed_hosts: Vec<String>,
 }
 
 impl AccountSettings {
     /// Reads the users from the file that `config` names.
     pub(super) fn of(config: &SecurityConfig) -> Result<Self, SecurityError> {
         let file = config.users_file.as_deref();
+        let without_port = |host: &String| {
+            host.parse::<Advertise>()
+                .map_or_else(|_| host.clone(), |it| it.host)
+        };
         Ok(Self {
+            allowed_hosts: config.allowed_hosts.iter().map(without_port).collect(),
             users: file.map(Users::read).transpose()?,
             asks_certificate: config.client_ca_file.is_some(),
             is_required: config.mode() == SecurityMode::Require,
@@ -259,6 +266,14 @@ impl Accounts {
             .users
             .as_ref()
             .is_some_and(|users| users.contains(name))
+    }
+
+    /// Whether `security.allowed_hosts` includes a host name.
+    pub fn allows_host(&self, host: &str) -> bool {
+        let allowed = &self.settings.load().allowed_hosts;
+        allowed
+            .iter()
+            .any(|it| it == "*" || it.eq_ignore_ascii_case(host))
     }
 
     /// Whether a users file is configured.
@@ -357,8 +372,8 @@ mod tests {
         let users = Some(Users::parse(&text).unwrap());
         let settings = AccountSettings {
             users,
-            asks_certificate: false,
             is_required,
+            ..AccountSettings::default()
         };
         let tokens = [shop, root].map(|token| token.as_str().to_owned());
         let [shop, root] = tokens;
@@ -436,9 +451,9 @@ mod tests {
         let (accounts, shop, _) = accounts(true);
         let of = |is_required, is_certified| {
             let settings = AccountSettings {
-                users: None,
                 asks_certificate: true,
                 is_required,
+                ..AccountSettings::default()
             };
             accounts.put(settings);
             let token = TokenHash::of(shop.as_bytes());
