@@ -7,6 +7,7 @@ use shard_cache_proto::cluster::{DiagnosticFile, DiagnosticsResponse};
 use super::status::NodeStatus;
 use crate::{
     clock::BoxFuture,
+    config::redact_field,
     frontend::ClusterQueries as _,
     telemetry::{Format, recent_logs},
 };
@@ -15,7 +16,8 @@ impl NodeStatus {
     pub(super) fn diagnostic_files(&self, cpu_profile: Duration) -> BoxFuture<DiagnosticsResponse> {
         let metrics = self.context.metrics.render(&self.scrape(), Format::Classic);
         let fields = self.reloader.fields().into_iter();
-        let config = fields.map(|(path, value)| format!("{path}: {}\n", without_password(&value)));
+        let config =
+            fields.map(|(path, value)| format!("{path}: {}\n", redact_field(&path, &value)));
         let mut files = vec![
             ("metrics.txt", Ok(metrics.into_bytes())),
             ("config.txt", Ok(String::from_iter(config).into_bytes())),
@@ -36,14 +38,5 @@ impl NodeStatus {
                 files: files.collect(),
             }
         })
-    }
-}
-
-/// Removes the credentials from a URL. All other secrets are in files, of which the configuration has only the paths.
-fn without_password(value: &str) -> String {
-    let parts = value.split_once("://");
-    match parts.and_then(|(scheme, rest)| Some((scheme, rest.rsplit_once('@')?.1))) {
-        Some((scheme, host)) => format!("{scheme}://REDACTED@{host}"),
-        None => value.to_owned(),
     }
 }

@@ -423,6 +423,38 @@ async fn opentelemetry_variables_alone_enable_traces() {
     assert_eq!(collector.header("x-tenant").as_deref(), Some("cache"));
 }
 
+#[tokio::test]
+async fn the_log_and_the_printed_configuration_hide_the_credentials_of_the_collector() {
+    let collector = crate::harness::command::closed_port();
+    let endpoint = format!("http://shop:hunter2@{}", collector.address);
+    let shown = endpoint.replace("shop:hunter2", "REDACTED");
+    let node = LaunchOptions::new("n1", 1)
+        .setting("cluster.bootstrap_wait", "100ms")
+        .setting("telemetry.log_level", "trace")
+        .variable("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)
+        .variable("OTEL_EXPORTER_OTLP_HEADERS", "authorization=hunter2")
+        .variable("OTEL_TRACES_SAMPLER", "always_on")
+        .variable("OTEL_BSP_SCHEDULE_DELAY", "50");
+    let cluster = Cluster::of(vec![node.start().await]);
+    cluster.wait_until_ready().await;
+    cluster[0].run("set k v").await.exits(0);
+    until("a failed export is logged", PATIENCE, async || {
+        let log = cluster[0].log();
+        assert!(!log.contains("hunter2"), "{log}");
+        log.contains(&shown).then_some(()).ok_or(log)
+    })
+    .await;
+    for format in ["table", "json"] {
+        let output = node::binary()
+            .args(["config", "print", "-o", format])
+            .env("OTEL_EXPORTER_OTLP_ENDPOINT", &endpoint)
+            .output()
+            .expect("the binary runs");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(printed.contains(&shown), "{printed}");
+    }
+}
+
 #[test]
 fn unusable_opentelemetry_variables_are_reported_and_ignored() {
     let output = node::binary()

@@ -77,6 +77,12 @@ impl Reloader {
 }
 
 impl NodeStatus {
+    /// Whether the settings in use let clients on other machines use this node without a token or a certificate.
+    pub(in crate::node) fn admits_anonymous_clients(&self) -> bool {
+        let security = &self.reloader.current().security;
+        security.admits_anonymous_clients(&self.config.server.bind)
+    }
+
     /// See [`crate::node::Node::reload`].
     pub(in crate::node) fn reload_config(&self) -> Result<ReloadResponse, ReloadError> {
         let reloaded = self.apply_config();
@@ -227,8 +233,8 @@ impl CurrentConfig {
             };
             list.push(ConfigChange {
                 path: path.clone(),
-                before: before.to_owned(),
-                after: after.clone(),
+                before: config::redact_field(path, before),
+                after: config::redact_field(path, after),
             });
         }
         (live, restart_needed)
@@ -302,6 +308,20 @@ mod tests {
         assert_eq!(changed[1].before, "debug");
         assert_eq!(paths(&restart_needed), ["server.grpc.port"]);
         assert_eq!(restart_needed[0].after, "9090");
+    }
+
+    #[test]
+    fn a_changed_password_of_the_collector_is_reported_but_not_shown() {
+        let with = |password: &str| {
+            let mut config = Config::default();
+            config.telemetry.traces.endpoint = Some(format!("http://me:{password}@collector"));
+            config
+        };
+        let (_, changes) = CurrentConfig::of(&with("old")).differences(&fields(&with("new")));
+        assert_eq!(
+            [&changes[0].before, &changes[0].after],
+            ["http://REDACTED@collector"; 2]
+        );
     }
 
     #[test]

@@ -16,16 +16,19 @@ use tokio::{runtime, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
 use super::{KeyValue, queue::SpanQueue, rejected};
-use crate::clock::{Clock, Monotonic};
+use crate::{
+    clock::{Clock, Monotonic},
+    config::redact_url,
+};
 
 /// How long a node tries to export the remaining spans when it stops.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 /// Minimum interval between warnings about a lasting failure.
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
-#[derive(Clone, Debug)]
+#[derive(Clone)]
 pub struct ExporterSettings {
-    /// The `http` URL of the collector.
+    /// The `http` URL of the collector. It may have credentials.
     pub endpoint: String,
     /// Maximum time that a span waits for a batch to fill.
     pub flush_interval: Duration,
@@ -206,7 +209,7 @@ impl ExportTask {
         let lost = before + lost;
         let is_due = self.failing.is_none() || now.saturating_sub(last) >= WARNING_INTERVAL;
         if is_due {
-            let endpoint = &self.settings.endpoint;
+            let endpoint = redact_url(&self.settings.endpoint);
             tracing::warn!(%endpoint, reason, lost, "spans could not be exported and were dropped");
         }
         self.failing = Some(if is_due { (now, 0) } else { (last, lost) });
