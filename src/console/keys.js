@@ -64,12 +64,12 @@ export async function deletePrefix() {
     'Matching keys that clients write meanwhile may be deleted as well.',
     'Keep this page open until it reports the result. You cannot undo this.',
   ];
-  if (!(await confirmed(`Delete ${keys}?`, effects, `Delete ${keys}`))) return;
+  if (!(await confirmed(`Delete ${keys} from database ${query.database}?`, effects, `Delete ${keys}`))) return;
   for await (const page of pages('DELETE', query)) {
     deleted += page.deleted;
     notify(`Deleting: ${format.counted(deleted, 'key')}`);
   }
-  notify(`Deleted ${format.counted(deleted, 'key')}.`);
+  notify(`Deleted ${format.counted(deleted, 'key')} from database ${query.database}.`);
   await browse(true);
 }
 

@@ -1,4 +1,4 @@
-//! `GET /v1/keys`, which lists keys in pages, and `POST /v1/flush`, which removes all keys.
+//! `GET /v1/keys`, which lists keys in pages, and `POST /v1/flush`, which removes all keys of database 0.
 
 use std::{sync::Arc, time::Duration};
 

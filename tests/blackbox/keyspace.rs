@@ -93,9 +93,17 @@ async fn keys_are_listed_and_flushed_over_every_protocol() {
         let read = client.get("a:7", &CallOptions::default()).await;
         assert_eq!(read.expect("an answer").hit, None);
     }
-    cluster[0].run("flush").await.exits(2);
+    cluster[0]
+        .run("flush")
+        .await
+        .exits(2)
+        .complains(&["database 0"]);
     assert_eq!(listed(&client, "n").await.len(), 1);
-    cluster[0].run("flush --yes").await.exits(0);
+    cluster[0]
+        .run("flush --yes")
+        .await
+        .exits(0)
+        .says(&["database 0", "FLUSHALL"]);
     client
         .flush(&CallOptions::default())
         .await

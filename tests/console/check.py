@@ -210,7 +210,7 @@ def keys_and_values_stay_text(visitor: Visitor, cluster: Cluster) -> None:
         expect(page.get_by_role("dialog")).to_contain_text("Database 0 has 4 keys with the prefix <img")
         assert cluster.request("GET", MARKUP) and page.locator("img, body script").count() == 0
         page.get_by_role("button", name="Delete 4 keys").click()
-        expect(page.locator("#notice")).to_have_text("Deleted 4 keys.")
+        expect(page.locator("#notice")).to_have_text("Deleted 4 keys from database 0.")
         assert cluster.request("GET", MARKUP) is None
 
 
@@ -312,7 +312,8 @@ def the_page_reports_a_killed_node_and_survives_its_own(visitor: Visitor, cluste
     with visitor.page(cluster.url(), "Failed to load resource: net::ERR_") as page:
         page.get_by_role("button", name="1 min", exact=True).click()
         cluster.local("kill", "2")
-        sentence = f"^node2 is unreachable since {TIME}; no data is lost; restart node2, and don't stop another node$"
+        sentence = (f"^node2 is unreachable since {TIME}; no data is lost; check the network to node2; "
+                    "start node2 if stopped, and don't stop another node$")
         expect(page.get_by_role("status")).to_have_text(re.compile(sentence))
         expect(page.get_by_role("row", name="node2 is down")).to_be_visible()
         visitor.screenshot(page, "node-loss")

@@ -117,9 +117,11 @@ pub enum KeyCommand {
         #[command(flatten)]
         query: QueryArguments,
     },
-    /// Remove all keys of the cluster.
+    /// Remove the keys of database 0 on all nodes.
+    ///
+    /// The Redis databases 1 to 15 keep their keys. The Redis command FLUSHALL empties all databases.
     Flush {
-        /// Confirm the removal of all keys.
+        /// Confirm the removal.
         #[arg(long)]
         yes: bool,
         #[command(flatten)]

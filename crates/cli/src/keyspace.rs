@@ -1,4 +1,4 @@
-//! `shard-cache keys` and `flush`: commands for all keys.
+//! `shard-cache keys` and `flush`: commands for all keys of database 0.
 
 use serde_json::{Value as Json, json};
 use shard_cache_client::CallOptions;
@@ -52,10 +52,14 @@ fn print(keys: &[String]) -> Result<(), Failure> {
 pub(super) fn flush(yes: bool, query: &QueryArguments) -> Result<Exit, Failure> {
     if !yes {
         let error = Failure::new(Exit::Usage, "NOT_CONFIRMED", "nothing was removed");
-        return Err(error.with_hint("`shard-cache flush --yes` removes all keys of the cluster"));
+        return Err(error
+            .with_hint("`shard-cache flush --yes` removes the keys of database 0 on all nodes"));
     }
     query.call(async |client| client.flush(&CallOptions::default()).await)?;
-    let document = json!({ "flushed": true });
-    query.output.print("OK, all keys were removed", &document)?;
+    let document = json!({ "flushed": true, "database": 0 });
+    query.output.print(
+        "OK, database 0 was emptied. To empty the Redis databases 1 to 15 too, use FLUSHALL",
+        &document,
+    )?;
     Ok(Exit::Ok)
 }
