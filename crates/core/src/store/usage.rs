@@ -1,6 +1,6 @@
 //! Which keys use the memory: exact totals of the databases, and a sample of the values.
 
-use super::{Store, entry::Position};
+use super::{Store, entry::Position, totals::Amount};
 use crate::{
     key::{DATABASES, Database, Slot},
     sync::lock,
@@ -78,6 +78,13 @@ impl Store {
         shards.fold(Default::default(), |all, it| {
             std::array::from_fn(|index| all[index].with(it[index]))
         })
+    }
+
+    /// The number and the bytes of the values that may not be evicted. Takes each lock in turn.
+    pub fn protected_values(&self) -> (usize, usize) {
+        let shards = self.shards.iter().map(|shard| lock(shard).pinned());
+        let all = shards.fold(Amount::default(), |all, it| all + it);
+        (all.entries, all.bytes)
     }
 
     pub fn sample_sizes(&self) -> SizeSample<'_> {

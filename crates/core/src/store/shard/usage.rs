@@ -5,9 +5,13 @@ use std::ops::Range;
 use super::{
     DATABASES, Database, DatabaseTotals, Position, Shard,
     head::{DECISION, GHOST, PREFIXED, SEPARATE, TOMBSTONE},
+    pages::Queue,
     records::Stored,
 };
-use crate::{store::ENTRY_OVERHEAD_BYTES, tree::Tree};
+use crate::{
+    store::{ENTRY_OVERHEAD_BYTES, totals::Amount},
+    tree::Tree,
+};
 
 impl Shard {
     /// Replaces `old` by `new` in the totals of their key's database. Both must be in the pages. Database 0 has no totals of its
@@ -62,6 +66,11 @@ impl Shard {
         };
         totals[0] = totals.into_iter().fold(all, DatabaseTotals::without);
         totals
+    }
+
+    /// What the values count that may not be evicted.
+    pub(in crate::store) const fn pinned(&self) -> Amount {
+        self.queued[Queue::Pinned as usize]
     }
 
     /// Passes the keys and costs of the live values in the pages to `found`. Returns where to continue if the budget ends.

@@ -59,6 +59,15 @@ fn writes_that_do_not_grow_succeed_at_the_limit() {
 }
 
 #[test]
+fn the_protected_values_are_those_that_the_policy_may_not_evict() {
+    for (eviction, count) in [(Eviction::None, 10), (Eviction::Expiring, 9)] {
+        let store = filled(eviction, 10);
+        assert_eq!(store.write(&padded(1), expiring(2, LATER), NOW), REPLACED);
+        assert_eq!(store.protected_values(), (count, count * COST));
+    }
+}
+
+#[test]
 fn copies_are_stored_above_the_limit() {
     for eviction in [Eviction::None, Eviction::Expiring] {
         let store = filled(eviction, 10);
