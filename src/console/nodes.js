@@ -59,7 +59,8 @@ export function nodesView() {
   ];
   return card('Nodes',
     table(titles, nodes.map(row)),
-    ...cluster.latest.status.placement_warnings.map((text) => element('p', { class: 'warning' }, text)),
+    ...[...cluster.latest.status.notes, ...cluster.latest.status.placement_warnings]
+      .map((text) => element('p', { class: 'warning' }, text)),
     muted(`Each key has up to ${replicas} replicas. Reads need ${reads}, and writes ${writes}.`),
     session.drain_denied && muted(`You cannot drain nodes: ${session.drain_denied}.`));
 }

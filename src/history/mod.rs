@@ -3,10 +3,14 @@
 //! - [`History`]: the samples and events that a node keeps about itself.
 //! - `sampler`: turns counters into samples. `events`: turns changes of the node's state into events.
 //! - `cluster`: the histories that a node has collected from all members. `summary`: the cluster's state in a sentence.
-//! - `problem`: the problems that a node reports about itself.
+//! - `problem`: the problems that a node reports about itself. `notes`: risks that are not problems.
+//! - `advice`: the next steps of an operator. `nodes`: names nodes in these texts.
 
+mod advice;
 mod cluster;
 mod events;
+mod nodes;
+mod notes;
 mod problem;
 mod sampler;
 mod summary;
@@ -18,8 +22,10 @@ use std::collections::VecDeque;
 use shard_cache_proto::cluster::{Event, NodeHistory, Sample};
 
 pub use self::{
+    advice::next_steps,
     cluster::ClusterHistory,
     events::{EventDetector, MemberState, Observation},
+    notes::notes,
     problem::Problem,
     sampler::Sampler,
     summary::{Situation, summarize},

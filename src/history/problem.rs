@@ -5,6 +5,8 @@
 
 use shard_cache_proto::cluster as pb;
 
+use super::advice::lossy_step;
+
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Problem {
     /// The node has given its log up, and has not written a complete one since.
@@ -15,9 +17,20 @@ pub enum Problem {
     TombstonesFull { bytes_max: usize },
     /// The node has started without its log, and stays out of the ring, because this many slots would be lost.
     AwaitsLog { slots: usize },
+    /// The node is the first owner of this many lost slots, which wait for `cluster accept-losses`.
+    AwaitsAcceptance { slots: usize },
+    /// The entries that the node may not evict exceed the limit in this field of `server.cache`.
+    OverLimit {
+        field: &'static str,
+        used: u64,
+        limit: u64,
+    },
 }
 
 impl Problem {
+    pub const AWAITS_ACCEPTANCE: &str = "awaits_acceptance";
+    pub const OVER_LIMIT: &str = "over_limit";
+
     pub fn to_proto(&self) -> pb::Problem {
         let (kind, text, risk, advice) = match self {
             Self::LogFailed { cause } => (
@@ -36,7 +49,19 @@ impl Problem {
                 "awaits_log",
                 format!("has started without its log, which {slots} slots need"),
                 "these slots are unavailable",
-                "mount its volume and restart it, or run `shard-cache cluster accept-losses`",
+                "mount the volume and restart the node",
+            ),
+            Self::AwaitsAcceptance { slots } => (
+                Self::AWAITS_ACCEPTANCE,
+                format!("has {slots} lost slots that wait for an operator"),
+                "slots whose owners have lost their data are unavailable",
+                "bring back the owners that still have the data: reconnect them, or mount their volumes and restart them",
+            ),
+            Self::OverLimit { field, used, limit } => (
+                Self::OVER_LIMIT,
+                format!("is above server.cache.{field} ({used} of {limit}), and may not evict"),
+                "it rejects writes, and can run out of memory",
+                "raise the limit, or add a node to the same zone",
             ),
             Self::TombstonesFull { bytes_max } => (
                 "tombstones_full",
@@ -50,6 +75,20 @@ impl Problem {
             text,
             risk: risk.to_owned(),
             advice: advice.to_owned(),
+            last_resort: self.last_resort(),
+        }
+    }
+
+    fn last_resort(&self) -> Option<pb::NextStep> {
+        match self {
+            Self::AwaitsLog { .. } | Self::AwaitsAcceptance { .. } => {
+                let text = "as a last resort, delete the keys of the unavailable slots with `shard-cache cluster accept-losses`";
+                Some(lossy_step("accept_losses", &[], text.to_owned()))
+            }
+            Self::LogFailed { .. }
+            | Self::DiskStalled { .. }
+            | Self::TombstonesFull { .. }
+            | Self::OverLimit { .. } => None,
         }
     }
 }

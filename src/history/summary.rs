@@ -1,9 +1,13 @@
 //! The state of the cluster in one sentence: the problem, the risk to data, and the next step.
 
-use shard_cache_proto::cluster::{NodeStatus, Problem, StatusResponse, Summary};
+use shard_cache_proto::cluster::{NodeStatus, StatusResponse, Summary};
 
-/// A sentence names at most this many nodes, and counts the rest.
-const NAMES_MAX: usize = 3;
+use super::{
+    Problem,
+    advice::awaited,
+    nodes::{listed, name, problems},
+};
+
 const NO_LOSS: &str = "no data is lost";
 
 /// What the node that has collected the status knows in addition.
@@ -15,13 +19,21 @@ pub struct Situation {
     pub unavailable_ratio: f64,
     /// Whether the cluster has declared slots lost in the last 15 minutes.
     pub has_lost_slots: bool,
-    /// Whether lost slots wait for `cluster accept-losses`.
-    pub awaits_acceptance: bool,
     /// Why stopping a node could lose acknowledged writes.
     pub reasons_against_stopping: Vec<String>,
 }
 
+/// The advice consists of `status.next_steps`, if there are any.
 pub fn summarize(status: &StatusResponse, situation: &Situation) -> Summary {
+    let mut summary = describe(status, situation);
+    if !status.next_steps.is_empty() {
+        let steps = status.next_steps.iter().map(|it| it.text.as_str());
+        summary.advice = Vec::from_iter(steps).join("; ");
+    }
+    summary
+}
+
+fn describe(status: &StatusResponse, situation: &Situation) -> Summary {
     let own = status.nodes.iter().find(|it| name(it) == status.asked);
     if let Some(report) = own.and_then(|it| it.report.as_ref())
         && report.status == "joining"
@@ -36,10 +48,10 @@ pub fn summarize(status: &StatusResponse, situation: &Situation) -> Summary {
         false => unreachable(status, &missing, situation),
     };
     add_problem(&mut summary, status, missing.is_empty());
-    if situation.awaits_acceptance {
+    let mut all_problems = status.nodes.iter().flat_map(problems);
+    if let Some(problem) = all_problems.find(|it| it.kind == Problem::AWAITS_ACCEPTANCE) {
         summary.severity = "critical".into();
-        summary.risk = "some slots have lost their data, and are unavailable".into();
-        summary.advice = "run `shard-cache cluster accept-losses` to use them again".into();
+        summary.risk.clone_from(&problem.risk);
     } else if situation.has_lost_slots && summary.severity != "critical" {
         summary.severity = "warning".into();
         summary.risk = "some slots have lost their data in the last 15 minutes".into();
@@ -55,10 +67,10 @@ fn add_problem(summary: &mut Summary, status: &StatusResponse, are_all_up: bool)
     };
     let has_it = |it: &&NodeStatus| problems(it).iter().any(|it| it.kind == problem.kind);
     let others = status.nodes.iter().filter(|it| name(it) != name(node));
-    let others = Vec::from_iter(others.filter(has_it));
+    let others = Vec::from_iter(others.filter(has_it).map(name));
     let mut state = format!("{} {}", name(node), problem.text);
     if !others.is_empty() {
-        state.push_str(&format!(", like {}", names(&others)));
+        state.push_str(&format!(", like {}", listed(&others)));
     }
     if !are_all_up {
         // The time of the failure follows the state, so the unreachable nodes come last.
@@ -71,11 +83,6 @@ fn add_problem(summary: &mut Summary, status: &StatusResponse, are_all_up: bool)
         summary.severity = if is_everywhere { "critical" } else { "warning" }.into();
         summary.risk.clone_from(&problem.risk);
     }
-    summary.advice.clone_from(&problem.advice);
-}
-
-fn problems(node: &NodeStatus) -> &[Problem] {
-    node.report.as_ref().map_or(&[], |it| &it.problems)
 }
 
 fn up(status: &StatusResponse) -> String {
@@ -101,46 +108,49 @@ fn all_up(status: &StatusResponse, situation: &Situation) -> Summary {
         return summary("ok", up, risk, "don't kill a node whose data you need");
     }
     match problem.or_else(|| situation.reasons_against_stopping.first().cloned()) {
+        None if has_protected_entries(status) => {
+            let advice = "run `shard-cache node safe-to-stop` before you stop one";
+            summary("ok", up, "", advice)
+        }
         None => summary("ok", up, "", "any one may be stopped"),
         Some(problem) => {
             let state = format!("{up}, but {problem}");
-            let (severity, risk) = risk(situation);
+            let (severity, risk) = risk(status, situation);
             summary(severity, state, &risk, "don't stop a node now")
         }
     }
 }
 
+fn has_protected_entries(status: &StatusResponse) -> bool {
+    let reports = status.nodes.iter().filter_map(|it| it.report.as_ref());
+    let mut protected = reports.filter_map(|it| it.protected_entries);
+    protected.any(|it| it.entries > 0)
+}
+
 fn unreachable(status: &StatusResponse, missing: &[&NodeStatus], situation: &Situation) -> Summary {
-    let names = names(missing);
+    let names = listed(&Vec::from_iter(missing.iter().map(|it| name(it))));
     let verb = if missing.len() == 1 { "is" } else { "are" };
     let state = format!("{names} {verb} unreachable");
-    let is_in_ring = |it: &&NodeStatus| it.member.as_ref().is_some_and(|it| it.in_ring);
-    let is_ring_affected = missing.iter().any(is_in_ring);
-    let (severity, mut risk) = risk(situation);
+    let (severity, mut risk) = risk(status, situation);
     if status.write_quorum == 1 && risk == NO_LOSS {
         risk = "writes with only one copy may be lost".to_owned();
     }
-    let advice = if is_ring_affected || !situation.reasons_against_stopping.is_empty() {
-        format!("restart {names}, and don't stop another node")
-    } else {
-        format!("restart {names}, or run `shard-cache cluster forget NODE`")
-    };
     Summary {
         since_millis: situation.failing_since_millis.unwrap_or(0),
-        ..summary(severity, state, &risk, &advice)
+        ..summary(severity, state, &risk, "")
     }
 }
 
 /// The severity and the risk of a problem. A slot with a quorum has all its acknowledged writes.
-fn risk(situation: &Situation) -> (&'static str, String) {
-    let percent = (100.0 * situation.unavailable_ratio).ceil();
-    match percent > 0.0 {
-        true => (
-            "critical",
-            format!("{percent} % of the keys are unavailable, and data may be lost"),
-        ),
-        false => ("warning", NO_LOSS.to_owned()),
-    }
+fn risk(status: &StatusResponse, situation: &Situation) -> (&'static str, String) {
+    let share = match (100.0 * situation.unavailable_ratio).ceil() {
+        percent if percent > 0.0 => format!("{percent} %"),
+        // Only the owners of a slot know whether its data has arrived.
+        _ if !awaited(status).is_empty() => "some".to_owned(),
+        _ => return ("warning", NO_LOSS.to_owned()),
+    };
+    let risk = format!("{share} of the keys are unavailable, and data may be lost");
+    ("critical", risk)
 }
 
 fn summary(severity: &str, state: String, risk: &str, advice: &str) -> Summary {
@@ -150,22 +160,5 @@ fn summary(severity: &str, state: String, risk: &str, advice: &str) -> Summary {
         since_millis: 0,
         risk: risk.to_owned(),
         advice: advice.to_owned(),
-    }
-}
-
-fn name(node: &NodeStatus) -> &str {
-    node.member.as_ref().map_or("", |it| &it.name)
-}
-
-/// Returns "a", "a and b", "a, b and c", or "a, b and 5 more".
-fn names(nodes: &[&NodeStatus]) -> String {
-    let mut names = Vec::from_iter(nodes.iter().map(|it| name(it).to_owned()));
-    if names.len() > NAMES_MAX {
-        names.truncate(NAMES_MAX - 1);
-        names.push(format!("{} more", nodes.len() - names.len()));
-    }
-    match names.split_last() {
-        Some((last, rest)) if !rest.is_empty() => format!("{} and {last}", rest.join(", ")),
-        _ => names.concat(),
     }
 }

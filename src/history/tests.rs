@@ -218,10 +218,18 @@ fn lasting_conditions_are_reported_once() {
     );
 }
 
-/// The severity and the sentence for nodes n1, n2, ... with these statuses. An empty status stands for no answer, and
-/// `full` for a full disk.
-fn sentence(statuses: &[&str], is_in_ring: bool, situation: &Situation) -> String {
-    let node = |(number, status): (u32, &&str)| NodeStatus {
+/// The status of nodes n1, n2, ... with these statuses. An empty status stands for no answer, `full` for a full disk, `lost`
+/// for lost slots that wait, and `waiting` for a node that needs all nodes without an answer.
+fn cluster(statuses: &[&str], is_in_ring: bool) -> StatusResponse {
+    let numbered = || (1..).zip(statuses);
+    let silent = numbered().filter(|it| it.1.is_empty());
+    let silent = Vec::from_iter(silent.map(|(number, _)| format!("n{number}")));
+    let problem = |status| match status {
+        "full" => Some(log_failed().to_proto()),
+        "lost" => Some(Problem::AwaitsAcceptance { slots: 7 }.to_proto()),
+        _ => None,
+    };
+    let nodes = numbered().map(|(number, status): (u32, _)| NodeStatus {
         member: Some(Member {
             name: format!("n{number}"),
             in_ring: is_in_ring,
@@ -230,17 +238,28 @@ fn sentence(statuses: &[&str], is_in_ring: bool, situation: &Situation) -> Strin
         report: (!status.is_empty()).then(|| NodeReport {
             status: (*status).to_owned(),
             reason: if *status == "ok" { "" } else { "why" }.to_owned(),
-            problems: Vec::from_iter((*status == "full").then(|| log_failed().to_proto())),
+            problems: Vec::from_iter(problem(*status)),
+            awaited_members: match *status {
+                "waiting" => silent.clone(),
+                _ => Vec::new(),
+            },
             ..NodeReport::default()
         }),
         error: String::new(),
-    };
-    let status = StatusResponse {
+    });
+    StatusResponse {
         asked: "n1".into(),
+        replication_factor: 3,
         write_quorum: 2,
-        nodes: (1..).zip(statuses).map(node).collect(),
+        nodes: nodes.collect(),
         ..StatusResponse::default()
-    };
+    }
+}
+
+/// The severity and the sentence for a [`cluster`].
+fn sentence(statuses: &[&str], is_in_ring: bool, situation: &Situation) -> String {
+    let mut status = cluster(statuses, is_in_ring);
+    status.next_steps = next_steps(&status);
     let it = summarize(&status, situation);
     format!("{}: {}; {}; {}", it.severity, it.state, it.risk, it.advice)
 }
@@ -260,23 +279,20 @@ fn the_summary_names_the_node_the_risk_and_the_next_step() {
         has_lost_slots: true,
         ..Situation::default()
     };
-    let waiting = Situation {
-        awaits_acceptance: true,
-        ..Situation::default()
-    };
     #[rustfmt::skip]
-    let cases: [(&[&str], _, _, _); 11] = [
+    let cases: [(&[&str], _, _, _); 12] = [
         (&["ok", "ok", "ok"], true, &calm, "ok: 3 of 3 nodes are up; ; any one may be stopped"),
         (&["ok"], true, &calm, "ok: 1 of 1 nodes is up; an acknowledged write may have only one copy; don't kill"),
         (&["ok", "ok"], true, &moving, "warning: 2 of 2 nodes are up, but n2: 5 slots are not settled; no data is lost; don't"),
         (&["ok", "draining"], true, &calm, "warning: 2 of 2 nodes are up, but n2 is draining (why); no data is lost; don't"),
-        (&["joining", ""], true, &calm, "warning: n1 is starting (why); it is not ready for clients; wait"),
-        (&["degraded", "", "degraded"], true, &calm, "warning: n2 is unreachable; no data is lost; restart n2, and don't"),
-        (&["ok", "", "ok", "ok"], false, &calm, "warning: n2 is unreachable; no data is lost; restart n2, or run"),
+        (&["joining", "ok"], true, &calm, "warning: n1 is starting (why); it is not ready for clients; wait"),
+        (&["degraded", "", "degraded"], true, &calm, "warning: n2 is unreachable; no data is lost; check the network to n2; start n2 if stopped"),
+        (&["ok", "", "waiting"], true, &calm, "critical: n2 is unreachable; some of the keys are unavailable"),
+        (&["joining", ""], true, &calm, "warning: n1 is starting (why); it is not ready for clients; check the network"),
         (&["ok", "", ""], true, &without_quorum, "critical: n2 and n3 are unreachable; 41 % of the keys are unavailable"),
         (&["ok", "", "", "", ""], true, &without_quorum, "critical: n2, n3 and 2 more are unreachable"),
         (&["ok", "ok"], true, &lost, "warning: 2 of 2 nodes are up; some slots have lost their data in the last"),
-        (&["ok", "ok"], true, &waiting, "critical: 2 of 2 nodes are up; some slots have lost their data, and are"),
+        (&["ok", "lost"], true, &calm, "critical: 2 of 2 nodes are up, but n2 has 7 lost slots that wait for an operator; slots"),
     ];
     for (statuses, is_in_ring, situation, expected) in cases {
         let sentence = sentence(statuses, is_in_ring, situation);
@@ -324,4 +340,82 @@ fn the_summary_names_a_problem_before_its_effects_on_other_nodes() {
         let sentence = sentence(statuses, true, &calm);
         assert!(sentence.starts_with(expected), "{sentence}");
     }
+}
+
+/// The actions of the next steps with their targets. `!` marks a step that loses data.
+fn actions(status: &StatusResponse) -> String {
+    let steps = next_steps(status).into_iter().map(|it| {
+        assert_eq!(it.loses_data, it.text.contains("delete"), "{it:?}");
+        let mark = if it.loses_data { "!" } else { "" };
+        format!("{mark}{}({})", it.action, it.targets.join(" "))
+    });
+    Vec::from_iter(steps).join(" ")
+}
+
+#[test]
+fn steps_that_lose_data_come_last_and_say_so() {
+    #[rustfmt::skip]
+    let cases: [(&[&str], _, _); 6] = [
+        (&["ok", "ok"], true, ""),
+        (&["ok", "", "ok"], true, "check_network(n2) start(n2)"),
+        (&["ok", "", "ok"], false, "check_network(n2) start(n2) forget(n2)"),
+        (&["waiting", "", ""], true, "check_network(n2 n3) !start(n2 n3) !forget(n2 n3)"),
+        (&["lost", "lost", "full"], true, "awaits_acceptance(n1 n2) log_failed(n3) !accept_losses()"),
+        (&["ok", "waiting", "full", ""], false, "check_network(n4) log_failed(n3) !start(n4) !forget(n4)"),
+    ];
+    for (statuses, is_in_ring, expected) in cases {
+        assert_eq!(actions(&cluster(statuses, is_in_ring)), expected);
+    }
+}
+
+#[test]
+fn a_node_without_a_quorum_says_that_it_may_be_cut_off() {
+    for statuses in [
+        &["waiting", "", ""][..],
+        &["ok", "", ""],
+        &["waiting", "ok", "ok", "", ""],
+    ] {
+        let first = &next_steps(&cluster(statuses, true))[0].text;
+        assert!(
+            first.ends_with("n1 may be the one that is cut off"),
+            "{first}"
+        );
+    }
+}
+
+#[test]
+fn nodes_with_data_directories_start_without_a_loss() {
+    let mut status = cluster(&["waiting", ""], true);
+    status.nodes[0].report.as_mut().unwrap().has_data_directory = true;
+    assert_eq!(actions(&status), "check_network(n2) start(n2) !forget(n2)");
+}
+
+#[test]
+fn a_member_that_answers_is_never_to_be_forgotten() {
+    let mut status = cluster(&["ok", "ok"], true);
+    status.nodes[1].report.as_mut().unwrap().awaited_members = vec!["n1".into()];
+    assert_eq!(actions(&status), "");
+}
+
+#[test]
+fn zones_of_different_sizes_are_a_note_if_nodes_own_different_slots() {
+    let notes_of = |zones: &str| {
+        let mut status = cluster(&vec!["ok"; zones.len()], true);
+        for (node, zone) in status.nodes.iter_mut().zip(zones.chars()) {
+            node.member.as_mut().unwrap().zone = zone.to_string().replace('-', "");
+        }
+        notes(&status).concat()
+    };
+    for even in ["abcabc", "-----", "aaaa", "aab", "abcd"] {
+        assert_eq!(notes_of(even), "", "{even}");
+    }
+    assert!(notes_of("ababc").starts_with("uneven zones: b has 2 nodes, and c has 1,"));
+    assert!(notes_of("aaa-").contains("the zone of n4 (not set) has 1,"));
+}
+
+#[test]
+fn nodes_that_admit_anonymous_clients_are_a_note() {
+    let mut status = cluster(&["ok", "ok"], true);
+    status.nodes[1].report.as_mut().unwrap().admits_anonymous = true;
+    assert!(notes(&status)[0].contains("all keys at n2;"));
 }

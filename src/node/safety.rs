@@ -8,7 +8,10 @@
 //! owner lacks acknowledged writes. Each violation is a reason against stopping, and so is a node that does not
 //! respond, or reports a problem of its own.
 //!
-//! Several nodes can stop together if, in addition, each slot keeps enough owners.
+//! Several nodes can stop together if, in addition, each slot keeps enough owners. The remaining nodes also need
+//! [`room`] for the entries that they may not evict.
+
+mod room;
 
 use std::collections::BTreeSet;
 
@@ -16,6 +19,7 @@ use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::cluster as pb;
 
 use crate::{
+    history::Problem,
     key::Slot,
     ring::{Ring, slot::Quorums},
 };
@@ -51,7 +55,9 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
         match &status.report {
             Some(report) => {
                 reasons.extend(reason_in_report(ring_hash, node, report));
+                // A node above its limit may stop, so that it can restart with a higher one. `room` judges the others.
                 let problems = report.problems.iter();
+                let problems = problems.filter(|it| it.kind != Problem::OVER_LIMIT);
                 reasons.extend(problems.map(|it| format!("{node} {}", it.text)));
             }
             // A node that is down matters only if it is a member of the ring, and then `absent` already names it.
@@ -96,6 +102,7 @@ pub(super) fn reasons_against_group(
             "{slots} slots would keep too few owners: stop fewer nodes at a time"
         ));
     }
+    reasons.extend(room::reasons_against(&stopping, nodes, ring));
     reasons
 }
 
@@ -200,7 +207,7 @@ mod tests {
 
     #[test]
     fn a_problem_of_any_node_is_a_reason() {
-        let stalled = crate::history::Problem::DiskStalled { seconds: 4 };
+        let stalled = Problem::DiskStalled { seconds: 4 };
         let nodes = [
             node("n1", |_| {}),
             node("n2", |report| report.problems = vec![stalled.to_proto()]),

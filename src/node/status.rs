@@ -261,6 +261,11 @@ impl ClusterQueries for NodeStatus {
             security: mode.as_str().to_owned(),
             secrets,
             problems: self.problems(),
+            protected_entries: self.protected_entries(),
+            admits_anonymous: self.admits_anonymous_clients(),
+            awaited_members: self.awaited_members(&view),
+            has_data_directory: self.config.persistence.dir.is_some(),
+            handoff_bytes_total: self.context.metrics.slot_bytes.get(),
         }
     }
 

@@ -97,7 +97,7 @@ async fn any_node_has_the_samples_and_events_of_all_and_says_what_to_do() {
     let expected = [
         "n2 is unreachable",
         "no data is lost",
-        "restart n2, and don't stop another node",
+        "check the network to n2; start n2 if stopped, and don't stop another node",
     ];
     let degraded = until_history(&cluster[0], |it| {
         has_event(it, "n2 is down")
@@ -122,6 +122,18 @@ async fn any_node_has_the_samples_and_events_of_all_and_says_what_to_do() {
         alone["summary"]["risk"],
         "100 % of the keys are unavailable, and data may be lost"
     );
+    until_history(&cluster[0], |it| {
+        let advice = it["summary"]["advice"].as_str().unwrap_or_default();
+        advice.starts_with("check the network first, because n1 may be the one that is cut off")
+            && advice.ends_with("delete the unavailable keys with `shard-cache cluster forget n2 n3 --accept-losses`")
+    })
+    .await;
+    let health = cluster[0].run("cluster health").await;
+    health.exits(6).says(&[
+        "this node may be the one that is cut off",
+        "step 1: check the network",
+        "cluster forget n2 n3",
+    ]);
     let failed = look_up(&cluster[0], 0, b"a").await;
     assert_eq!(items(&failed["explain"]["owners"]).count(), 3, "{failed}");
 }

@@ -152,6 +152,11 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
         .await;
     assert_eq!(lost, 0);
 
+    let health = cluster[0].run("cluster health").await;
+    health.exits(6).says(&[
+        "lost slots that wait for an operator",
+        "delete the keys of the unavailable slots with `shard-cache cluster accept-losses`",
+    ]);
     cluster[1].run("cluster accept-losses").await.exits(0);
     cluster.wait_until_safe().await;
     let lost = cluster

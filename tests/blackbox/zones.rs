@@ -3,9 +3,12 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use shard_cache_client::{CallOptions, Ttl, Value};
+
 use crate::harness::{
-    Cluster,
+    Cluster, LaunchOptions, PATIENCE,
     load::{Load, LoadOptions, read_back, some},
+    met, until,
     zones::{LOST, SURVIVORS, ZONES, start_in_zones},
 };
 
@@ -76,4 +79,39 @@ async fn writes_continue_and_survive_the_loss_of_a_zone() {
     assert!(lost.is_empty(), "{}", some(&lost));
     let few = report.acked_with_fewer_than(2);
     assert!(few.is_empty(), "{}", some(&few));
+}
+
+#[tokio::test]
+async fn a_node_alone_in_its_zone_is_a_note_until_it_exceeds_its_limit() {
+    let launch = |(zone, number): (char, u32)| {
+        LaunchOptions::new(&format!("n{number}"), 5)
+            .setting("node.zone", zone)
+            .setting("server.cache.eviction", "none")
+            .setting("server.cache.capacity", 100)
+    };
+    let cluster = Cluster::launch("ababc".chars().zip(1..).map(launch)).await;
+    cluster.wait_until_safe().await;
+    let health = cluster[0].run("cluster health --wait 60s").await;
+    health.exits(0).says(&["note: uneven zones", "c has 1"]);
+
+    // The other nodes store half of the keys each, and accept them without n5.
+    let item = |number| (format!("key-{number}"), Value::from("v"), Ttl::Never);
+    let (client, options) = (cluster.client(0).await, CallOptions::default());
+    let written = client
+        .set_many((0..140).map(item).collect(), &options)
+        .await;
+    assert!(written.expect("an answer").iter().all(Result::is_ok));
+    until("n5 is above its limit", PATIENCE, async || {
+        let health = cluster[0].run("cluster health").await;
+        let problem = "n5: degraded: this node is above server.cache.capacity";
+        met(health.stdout.contains(problem), &health.stdout).map(|()| health)
+    })
+    .await
+    .exits(6);
+
+    // n3 would have to store all keys.
+    let lack = "n3 lacks room for the entries that it may not evict";
+    for (node, command) in [(0, "node safe-to-stop"), (1, "node safe-to-stop n1")] {
+        cluster[node].run(command).await.exits(3).says(&[lack]);
+    }
 }

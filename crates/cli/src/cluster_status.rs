@@ -10,7 +10,7 @@ use super::{
     exit::{Exit, Failure},
     output::{self, dash},
 };
-use crate::documents::status_document;
+use crate::documents::{next_steps_document, status_document};
 
 const LEGEND: &str = "\
 State: U up  S suspect  D down  /  N normal  J joining  L leaving  X draining
@@ -54,10 +54,21 @@ fn describe_health(status: &StatusResponse) -> (String, Value) {
             "\n{name}: slow: its round trips take far longer than those of other nodes"
         ));
     }
-    (
-        text,
-        json!({ "healthy": problems.is_empty(), "problems": problems, "slow": slow }),
-    )
+    let notes = Vec::from_iter(status.notes.iter().chain(&status.placement_warnings));
+    for note in &notes {
+        text.push_str(&format!("\nnote: {note}"));
+    }
+    for (step, number) in status.next_steps.iter().zip(1_u32..) {
+        text.push_str(&format!("\nstep {number}: {}", step.text));
+    }
+    let document = json!({
+        "healthy": problems.is_empty(),
+        "problems": problems,
+        "slow": slow,
+        "notes": notes,
+        "next_steps": next_steps_document(status),
+    });
+    (text, document)
 }
 
 /// Describes each problem in one line.
@@ -440,9 +451,9 @@ mod tests {
                 not_alive: vec!["node3".to_owned()],
             }],
             replication_factor: 3,
-            placement_warnings: Vec::new(),
             read_quorum: 2,
             write_quorum: 2,
+            ..StatusResponse::default()
         }
     }
 
@@ -459,7 +470,7 @@ mod tests {
         assert!(text.contains("\nnode1: slow: "), "{text}");
         assert_eq!(
             document,
-            json!({ "healthy": true, "problems": [], "slow": ["node1"] })
+            json!({ "healthy": true, "problems": [], "slow": ["node1"], "notes": [], "next_steps": [] })
         );
         // The console reads this document.
         assert_eq!(status_document(&status)["nodes"][0]["report"]["slow"], true);

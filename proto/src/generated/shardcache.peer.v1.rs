@@ -1061,6 +1061,12 @@ pub struct ReplyBatch {
     /// The ids of the nodes for which the sender has a backlog of hints. Since version 19 of the protocol between nodes.
     #[prost(fixed64, repeated, tag = "7")]
     pub hint_targets: ::prost::alloc::vec::Vec<u64>,
+    /// Whether the sender's write-ahead log fails or lacks room. Since version 21 of the protocol between nodes.
+    #[prost(bool, tag = "8")]
+    pub log_failed: bool,
+    /// If the sender evicts, the number of its entries. Otherwise 0. Since version 21 of the protocol between nodes.
+    #[prost(uint64, tag = "9")]
+    pub evicts_at_entries: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
@@ -1143,6 +1149,9 @@ pub mod reply {
         /// nothing. For a delete or a promise: its tombstones are at their limit. Since version 7 of the protocol between
         /// nodes.
         OutOfMemory = 15,
+        /// The replica's write-ahead log fails or is full, and it has changed nothing. Since version 21 of the protocol between
+        /// nodes.
+        LogFailed = 16,
     }
     impl Outcome {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -1167,6 +1176,7 @@ pub mod reply {
                 Self::NoBase => "NO_BASE",
                 Self::Leased => "LEASED",
                 Self::OutOfMemory => "OUT_OF_MEMORY",
+                Self::LogFailed => "LOG_FAILED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1188,6 +1198,7 @@ pub mod reply {
                 "NO_BASE" => Some(Self::NoBase),
                 "LEASED" => Some(Self::Leased),
                 "OUT_OF_MEMORY" => Some(Self::OutOfMemory),
+                "LOG_FAILED" => Some(Self::LogFailed),
                 _ => None,
             }
         }
@@ -1222,7 +1233,11 @@ pub struct PushPullRequest {
     pub orders: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "7")]
     pub recovery: ::core::option::Option<Recovery>,
+    /// The ring to which the sender belongs, in the encoding of the ring module. Protocol version 21.
+    #[prost(bytes = "bytes", tag = "8")]
+    pub affiliation: ::prost::bytes::Bytes,
 }
+/// If the receiver belongs to another ring than the sender, it answers a request with members only with its affiliation.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct PushPullResponse {
     #[prost(bytes = "bytes", tag = "1")]
@@ -1235,6 +1250,8 @@ pub struct PushPullResponse {
     pub orders: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub recovery: ::core::option::Option<Recovery>,
+    #[prost(bytes = "bytes", tag = "6")]
+    pub affiliation: ::prost::bytes::Bytes,
 }
 /// What a node with a data directory needs to decide whether it continues its ring after a restart. Since version 8 of the
 /// protocol between nodes. Absent while the sender loads its data directory.
@@ -1624,6 +1641,10 @@ pub mod exchange_slots_response {
         /// In the answer to a pull: the sender may have forgotten receipt lists up to this version. Older releases ignore it.
         #[prost(message, optional, tag = "10")]
         pub horizon: ::core::option::Option<super::Ballot>,
+        /// In the answer to a pull: the highest configuration in which the sender had every earlier write without being full. 0 if
+        /// there is none. Protocol version 21.
+        #[prost(uint32, tag = "11")]
+        pub complete: u32,
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -28,6 +28,27 @@ pub struct StatusResponse {
     /// Why replica sets give nodes uneven shares of the slots. Empty without replica sets, and from older releases.
     #[prost(string, repeated, tag = "10")]
     pub placement_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Risks of the cluster's setup, which do not make it unhealthy. Empty from older releases.
+    #[prost(string, repeated, tag = "11")]
+    pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// What to do about the problems, in order. Steps that lose data come last. Empty from older releases.
+    #[prost(message, repeated, tag = "12")]
+    pub next_steps: ::prost::alloc::vec::Vec<NextStep>,
+}
+/// One action of an operator. Take it only if the earlier steps are impossible or have not helped.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct NextStep {
+    /// check_network, start, forget, accept_losses, discard_ring, or the kind of a Problem. Later releases may add actions.
+    #[prost(string, tag = "1")]
+    pub action: ::prost::alloc::string::String,
+    /// The names of the nodes that the step concerns. For discard_ring, the ring.
+    #[prost(string, repeated, tag = "2")]
+    pub targets: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// The instruction. If the step can lose data, it says which.
+    #[prost(string, tag = "3")]
+    pub text: ::prost::alloc::string::String,
+    #[prost(bool, tag = "4")]
+    pub loses_data: bool,
 }
 /// A membership view that one or more nodes share.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -129,11 +150,37 @@ pub struct NodeReport {
     /// The node's round trips take far longer than those of other members, so they forward nothing to it.
     #[prost(bool, tag = "27")]
     pub slow: bool,
+    /// Absent if the node may evict all entries, and from older releases.
+    #[prost(message, optional, tag = "28")]
+    pub protected_entries: ::core::option::Option<ProtectedEntries>,
+    /// Clients on other machines need neither a token nor a certificate.
+    #[prost(bool, tag = "29")]
+    pub admits_anonymous: bool,
+    /// Names of the unreachable members without which slots lack a quorum, or without which this node cannot start.
+    #[prost(string, repeated, tag = "30")]
+    pub awaited_members: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    #[prost(bool, tag = "31")]
+    pub has_data_directory: bool,
+    /// Bytes of records that the node has copied as a new owner of slots.
+    #[prost(uint64, tag = "32")]
+    pub handoff_bytes_total: u64,
+}
+/// The entries that server.cache.eviction forbids a node to evict.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ProtectedEntries {
+    #[prost(uint64, tag = "1")]
+    pub entries: u64,
+    #[prost(uint64, tag = "2")]
+    pub memory_bytes: u64,
+    /// server.cache.capacity. 2^64 - 1 if it is not set.
+    #[prost(uint64, tag = "3")]
+    pub entries_limit: u64,
 }
 /// A condition of one node that needs an operator.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Problem {
-    /// log_failed, disk_stalled, awaits_log or tombstones_full. Later releases may add kinds.
+    /// log_failed, disk_stalled, awaits_log, awaits_acceptance, foreign_ring, tombstones_full or over_limit. Later
+    /// releases may add kinds.
     #[prost(string, tag = "1")]
     pub kind: ::prost::alloc::string::String,
     /// Follows the name of the node in a sentence, as in "cannot write its log".
@@ -142,9 +189,12 @@ pub struct Problem {
     /// What can happen to data or clients.
     #[prost(string, tag = "3")]
     pub risk: ::prost::alloc::string::String,
-    /// The next step.
+    /// The next step, which loses no data.
     #[prost(string, tag = "4")]
     pub advice: ::prost::alloc::string::String,
+    /// The step that ends the problem by giving up data. Absent if there is none.
+    #[prost(message, optional, tag = "5")]
+    pub last_resort: ::core::option::Option<NextStep>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct HotKey {
@@ -1079,10 +1129,16 @@ pub struct ForgetRequest {
     /// Name or id of the member, as Members shows it.
     #[prost(string, tag = "1")]
     pub node: ::prost::alloc::string::String,
+    /// Further members. Either all are removed, or none.
+    #[prost(string, repeated, tag = "2")]
+    pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// Removes the members even if slots lose their keys.
+    #[prost(bool, tag = "3")]
+    pub accept_losses: bool,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ForgetResponse {
-    /// The removed member.
+    /// The first removed member.
     #[prost(message, optional, tag = "1")]
     pub member: ::core::option::Option<Member>,
     /// Names of the members that have received the command, including the called node.
@@ -1091,6 +1147,24 @@ pub struct ForgetResponse {
     /// Names of the members that could not be reached. They receive the command later.
     #[prost(string, repeated, tag = "3")]
     pub untold: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// All removed members.
+    #[prost(message, repeated, tag = "4")]
+    pub members: ::prost::alloc::vec::Vec<Member>,
+    /// Number of slots that lose their keys.
+    #[prost(uint64, tag = "5")]
+    pub slots_lost: u64,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardRingRequest {
+    /// Id of the ring, as the problem foreign_ring shows it.
+    #[prost(string, tag = "1")]
+    pub ring: ::prost::alloc::string::String,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DiscardRingResponse {
+    /// Id of the ring that the nodes join.
+    #[prost(string, tag = "1")]
+    pub joined_ring: ::prost::alloc::string::String,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AcceptLossesRequest {}
@@ -1353,9 +1427,9 @@ pub mod admin_client {
             req.extensions_mut().insert(GrpcMethod::new("shardcache.v1.Admin", "Drain"));
             self.inner.server_streaming(req, path, codec).await
         }
-        /// Removes a failed member permanently. It leaves the ring immediately, its memory counts as lost, and it can only
-        /// return as an empty node. All reachable nodes are informed immediately, the others when they next exchange their
-        /// state.
+        /// Removes failed members permanently. They leave the ring immediately, their memory counts as lost, and they can only
+        /// return as empty nodes. Fails with FAILED_PRECONDITION if slots would be lost. All reachable nodes are informed
+        /// immediately, the others when they next exchange their state.
         pub async fn forget(
             &mut self,
             request: impl tonic::IntoRequest<super::ForgetRequest>,
@@ -1375,6 +1449,32 @@ pub mod admin_client {
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "Forget"));
+            self.inner.unary(req, path, codec).await
+        }
+        /// Deletes all keys of the called node's ring. Its nodes then join the other ring that they are in contact with. Fails
+        /// with FAILED_PRECONDITION unless the called node has this ring, and reports the problem foreign_ring.
+        pub async fn discard_ring(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DiscardRingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardRingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/DiscardRing",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("shardcache.v1.Admin", "DiscardRing"));
             self.inner.unary(req, path, codec).await
         }
         /// Resets lost slots, so that they accept requests again without their data. Applies to slots that are lost now or
@@ -1562,13 +1662,22 @@ pub mod admin_server {
             &self,
             request: tonic::Request<super::DrainRequest>,
         ) -> std::result::Result<tonic::Response<Self::DrainStream>, tonic::Status>;
-        /// Removes a failed member permanently. It leaves the ring immediately, its memory counts as lost, and it can only
-        /// return as an empty node. All reachable nodes are informed immediately, the others when they next exchange their
-        /// state.
+        /// Removes failed members permanently. They leave the ring immediately, their memory counts as lost, and they can only
+        /// return as empty nodes. Fails with FAILED_PRECONDITION if slots would be lost. All reachable nodes are informed
+        /// immediately, the others when they next exchange their state.
         async fn forget(
             &self,
             request: tonic::Request<super::ForgetRequest>,
         ) -> std::result::Result<tonic::Response<super::ForgetResponse>, tonic::Status>;
+        /// Deletes all keys of the called node's ring. Its nodes then join the other ring that they are in contact with. Fails
+        /// with FAILED_PRECONDITION unless the called node has this ring, and reports the problem foreign_ring.
+        async fn discard_ring(
+            &self,
+            request: tonic::Request<super::DiscardRingRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardRingResponse>,
+            tonic::Status,
+        >;
         /// Resets lost slots, so that they accept requests again without their data. Applies to slots that are lost now or
         /// within a minute. Only has an effect with cluster.on_loss: manual.
         async fn accept_losses(
@@ -1811,6 +1920,49 @@ pub mod admin_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ForgetSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/shardcache.v1.Admin/DiscardRing" => {
+                    #[allow(non_camel_case_types)]
+                    struct DiscardRingSvc<T: Admin>(pub Arc<T>);
+                    impl<T: Admin> tonic::server::UnaryService<super::DiscardRingRequest>
+                    for DiscardRingSvc<T> {
+                        type Response = super::DiscardRingResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DiscardRingRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Admin>::discard_ring(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DiscardRingSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

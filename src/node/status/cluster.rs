@@ -8,7 +8,13 @@ use shard_cache_membership::view::{Liveness, Member};
 use shard_cache_proto::{cluster as pb, peer::ReportRequest};
 
 use super::NodeStatus;
-use crate::{clock::BoxFuture, frontend::ClusterQueries as _, node::owners, protocol::Feature};
+use crate::{
+    clock::BoxFuture,
+    frontend::ClusterQueries as _,
+    history::{next_steps, notes},
+    node::owners,
+    protocol::Feature,
+};
 
 /// Timeout for the reports of all members, so that the client gets the response within a second.
 const STATUS_TIMEOUT: Duration = Duration::from_millis(700);
@@ -33,7 +39,7 @@ impl NodeStatus {
             let rings_agree = agree(reports().map(|report| report.ring_hash.as_str()));
             let views_agree = agree(reports().map(|report| report.view_hash.as_str()));
             let views = views(&nodes);
-            let status = pb::StatusResponse {
+            let mut status = pb::StatusResponse {
                 cluster_id,
                 asked: name,
                 rings_agree,
@@ -47,7 +53,9 @@ impl NodeStatus {
                 ),
                 nodes,
                 views,
+                ..pb::StatusResponse::default()
             };
+            (status.notes, status.next_steps) = (notes(&status), next_steps(&status));
             (status, histories.into_iter().flatten().collect())
         })
     }

@@ -66,7 +66,9 @@ impl NodeStatus {
                 slots: node_phase.slots_awaiting_log,
             }
             .to_proto();
-            let reason = format!("this node {}: {}", problem.text, problem.advice);
+            let last_resort = problem.last_resort.unwrap_or_default().text;
+            let (text, advice) = (problem.text, problem.advice);
+            let reason = format!("this node {text}: {advice}; {last_resort}");
             return (Condition::Joining, reason, false);
         }
         let clock_difference = self.context.clocks.clock_off();
@@ -85,12 +87,18 @@ impl NodeStatus {
         let unlinked = present
             .into_iter()
             .filter(|member| self.is_unlinked(member.node_id));
-        let service = self.slots.availability(&self.reached(view));
+        let reached = self.reached(view);
+        let service = self.slots.availability(&reached);
         let slots = self.slots.counts();
         let is_ready = self.is_ready(&service, slots.unknown) && clock_difference.is_none();
         let names = |members: &mut dyn Iterator<Item = RingMember>| -> String {
             let names: BTreeSet<_> = members.map(|it| self.name_of(view, it.node_id)).collect();
             Vec::from_iter(names).join(", ")
+        };
+        let is_unreachable = |it: &RingMember| reached.iter().all(|own| own.node_id != it.node_id);
+        let cut_off = match service.absent.iter().any(is_unreachable) {
+            true => "; this node may be the one that is cut off",
+            false => "",
         };
         let clock = clock_difference.map(|off| format!("clock: {off}"));
         let own = self.problems().into_iter();
@@ -100,7 +108,7 @@ impl NodeStatus {
             clock.unwrap_or_default(),
             labelled("absent: ", names(&mut absent.into_iter())),
             labelled("no link to: ", names(&mut unlinked.into_iter())),
-            unavailable(&service, &names(&mut service.absent.iter().copied())),
+            unavailable(&service, &names(&mut service.absent.iter().copied())) + cut_off,
         ];
         // Slots that are changing owners remain available, so they alone do not make the node degraded. The reason
         // mentions them only if there is another problem.
@@ -112,6 +120,17 @@ impl NodeStatus {
         let reasons = [own, clock, absent, unlinked, moving, unavailable];
         let reasons: Vec<String> = reasons.into_iter().filter(|it| !it.is_empty()).collect();
         (Condition::Degraded, reasons.join("; "), is_ready)
+    }
+
+    /// Names of the unreachable members without which slots lack a quorum, or without which this node cannot start.
+    pub(super) fn awaited_members(&self, view: &View) -> Vec<String> {
+        let recovery = self.ring_controller.node_phase.borrow().recovery.clone();
+        let awaited = match recovery {
+            Some(recovery) => BTreeSet::from_iter(recovery.awaited()),
+            None => self.slots.availability(&self.reached(view)).absent,
+        };
+        let names = awaited.iter().map(|it| self.name_of(view, it.node_id));
+        names.collect()
     }
 
     /// The reachable members with their current boot ids, including this node.

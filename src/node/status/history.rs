@@ -202,7 +202,6 @@ impl NodeStatus {
             failing_since_millis: members(false).filter_map(failing_since).min(),
             unavailable_ratio: slots.waiting as f64 / slots.known.max(1) as f64,
             has_lost_slots: recent.any(|it| it.kind == "slots_lost"),
-            awaits_acceptance: self.slots.losses_waiting() > 0,
             reasons_against_stopping: safety::reasons_against(&self.own_safety(), &status.nodes),
         }
     }

@@ -75,12 +75,6 @@ impl Screen {
         let model = self.paused.as_ref().unwrap_or(&self.model);
         let rows = self.rows(model);
         let height = u16::try_from(rows.len() + 2).unwrap_or(u16::MAX);
-        let [head, nodes, lists, help] = frame.area().layout(&Layout::vertical([
-            Constraint::Length(4),
-            Constraint::Max(height),
-            Constraint::Min(5),
-            Constraint::Length(1),
-        ]));
         let (sentence, color) = match (&self.error, model.severity()) {
             (Some(error), _) => (
                 format!("no answer, so this data is old: {error}"),
@@ -90,6 +84,14 @@ impl Screen {
             (None, "warning") => (model.sentence(), Color::Yellow),
             (None, _) => (model.sentence(), Color::Red),
         };
+        // One line is for the source, and one for the space that word wrapping leaves empty.
+        let head_lines = 2 + sentence.len().div_ceil(frame.area().width.max(1).into());
+        let [head, nodes, lists, help] = frame.area().layout(&Layout::vertical([
+            Constraint::Length(u16::try_from(head_lines.max(4)).unwrap_or(u16::MAX)),
+            Constraint::Max(height),
+            Constraint::Min(5),
+            Constraint::Length(1),
+        ]));
         let paused = if self.paused.is_some() {
             " (paused)"
         } else {
@@ -252,6 +254,14 @@ mod tests {
             .filter(|it| it.starts_with('n'))
             .map(|it| &it[..2])
             .collect()
+    }
+
+    #[test]
+    fn a_long_headline_is_shown_whole() {
+        let mut screen = Screen::new(Model::default());
+        screen.receive(Err("some words ".repeat(40) + "end"));
+        let lines = shown(&mut screen, &[]);
+        assert!(lines.iter().any(|it| it.ends_with("end")), "{lines:?}");
     }
 
     #[test]

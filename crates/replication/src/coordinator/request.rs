@@ -274,7 +274,9 @@ impl Hit {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Unavailable {
     /// Too few owners are reachable.
-    #[error("no_quorum: {reachable} of {owners} owners can be reached, {needed} are needed")]
+    #[error(
+        "no_quorum: {reachable} of {owners} owners can be reached, {needed} are needed; this node may be the one that is cut off"
+    )]
     NoQuorum {
         reachable: u8,
         owners: u8,

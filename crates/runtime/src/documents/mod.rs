@@ -38,11 +38,20 @@ pub fn status_document(status: &StatusResponse) -> Value {
         "views_agree": status.views_agree,
         "views": views,
         "placement_warnings": status.placement_warnings,
+        "notes": status.notes,
+        "next_steps": next_steps_document(status),
         "replication_factor": status.replication_factor,
         "read_quorum": status.read_quorum,
         "write_quorum": status.write_quorum,
         "nodes": nodes,
     })
+}
+
+pub fn next_steps_document(status: &StatusResponse) -> Value {
+    let steps = status.next_steps.iter().map(|it| {
+        json!({ "action": it.action, "targets": it.targets, "text": it.text, "loses_data": it.loses_data })
+    });
+    steps.collect()
 }
 
 fn report_document(report: &NodeReport) -> Value {
