@@ -114,7 +114,10 @@ impl ServeArguments {
                 return Err(Failure::new(
                     Exit::Usage,
                     "USAGE",
-                    format!("--set {assignment}: expected FIELD=VALUE"),
+                    format!(
+                        "--set {}: expected FIELD=VALUE",
+                        config::redact_url(assignment)
+                    ),
                 ));
             };
             flags.push(Override::of_flag("set", path.trim(), text));
@@ -309,6 +312,7 @@ async fn serve(
     // Disconnects waiting `shard-cache reload` commands.
     drop(requests);
     supervisor.notify("STOPPING=1\nSTATUS=shutting down");
+    let extension = supervisor.extend_timeout(node.shutdown_end(), &*clock);
     let shutdown = async {
         match stays {
             true => node.stop().await,
@@ -319,6 +323,7 @@ async fn serve(
         biased;
         () = stop.next() => Drained::Unsafe { reason: "a second signal interrupted the shutdown".to_owned() },
         drained = shutdown => drained,
+        never = extension => match never {},
     };
     match drained {
         Drained::Clean => Ok(Exit::Ok),

@@ -1,14 +1,23 @@
-//! Notifies systemd when the node is ready, alive or stopping, as described in sd_notify(3). Without systemd it does
-//! nothing.
+//! Notifies systemd when the node is ready, alive or stopping, or needs more time, as described in sd_notify(3). Without
+//! systemd it does nothing.
 
 use std::{
+    convert::Infallible,
     os::{linux::net::SocketAddrExt as _, unix::net},
     time::Duration,
 };
 
-use tokio::runtime::Handle;
+use tokio::{runtime::Handle, sync::watch};
 
-use crate::{clock::Clock, config::environment::variable};
+use crate::{
+    clock::{Clock, Monotonic},
+    config::environment::variable,
+};
+
+/// Shortest time between two requests for more time.
+const EXTENSION_INTERVAL: Duration = Duration::from_secs(1);
+/// The time that the node requests beyond the end of its shutdown, for the export of traces and the exit.
+const EXIT_TIME: Duration = Duration::from_secs(10);
 
 /// Connection to the service manager that started the node, if any.
 pub(super) struct Supervisor {
@@ -51,6 +60,21 @@ impl Supervisor {
             self.notify("WATCHDOG=1");
             clock.sleep(watchdog_timeout / 3).await;
         }
+    }
+
+    /// Extends `TimeoutStopSec` whenever the `end` of the shutdown changes. Never completes.
+    pub(super) async fn extend_timeout(
+        &self,
+        mut end: watch::Receiver<Monotonic>,
+        clock: &dyn Clock,
+    ) -> Infallible {
+        while end.changed().await.is_ok() {
+            let left = end.borrow_and_update().saturating_sub(clock.monotonic());
+            let micros = (left + EXIT_TIME).as_micros();
+            self.notify(&format!("EXTEND_TIMEOUT_USEC={micros}"));
+            clock.sleep(EXTENSION_INTERVAL).await;
+        }
+        std::future::pending().await
     }
 }
 

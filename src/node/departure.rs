@@ -6,6 +6,8 @@ use shard_cache_proto::cluster::DrainProgress;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
+use crate::clock::Monotonic;
+
 /// Request and progress of a graceful shutdown. Clones share the same state.
 #[derive(Clone)]
 pub(super) struct Departure {
@@ -15,6 +17,8 @@ pub(super) struct Departure {
     /// Cancelled when a shutdown begins in which the node leaves the ring.
     pub(super) leaving: CancellationToken,
     progress: Arc<watch::Sender<DrainProgress>>,
+    /// The time by which the shutdown ends, unless its handoff makes further progress.
+    pub(super) end: watch::Sender<Monotonic>,
 }
 
 impl Departure {
@@ -25,6 +29,7 @@ impl Departure {
             stopping: CancellationToken::new(),
             leaving: CancellationToken::new(),
             progress: Arc::new(progress),
+            end: watch::Sender::default(),
         }
     }
 
@@ -45,6 +50,11 @@ impl Departure {
             *current = progress;
             has_changed
         });
+    }
+
+    pub(super) fn announce_end(&self, end: Monotonic) {
+        self.end
+            .send_if_modified(|current| std::mem::replace(current, end) != end);
     }
 
     /// Waits until all receivers of the progress are dropped. Cancel-safe.

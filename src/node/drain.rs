@@ -1,7 +1,7 @@
 //! Graceful shutdown: the node announces that it leaves, finishes requests, delivers its hints (records that it keeps for
 //! owners that missed them), and waits until other nodes have copied its slots. `drain_deadline` limits the wait.
 
-use std::{fmt, sync::Arc, time::Duration};
+use std::{convert::Infallible, fmt, sync::Arc, time::Duration};
 
 use shard_cache_membership::{
     agent::LeaveOutcome,
@@ -12,12 +12,15 @@ use shard_cache_membership::{
     view::{Member, View},
 };
 use shard_cache_proto::cluster::DrainProgress;
+use tokio::sync::watch;
 
 use super::{
     Node,
     drain_deadline::{DrainDeadline, Handoff},
 };
 use crate::{
+    clock::Monotonic,
+    frontend::ClusterQueries as _,
     sync::{Mutex, lock},
     transport::LinkState,
 };
@@ -31,6 +34,8 @@ const REPORT_TIMEOUT: Duration = Duration::from_millis(250);
 pub(super) const SETTLE_INTERVAL: Duration = Duration::from_millis(50);
 /// Each slot that the node waits for lengthens the interval by this much, because counting them takes milliseconds.
 const SLOT_INTERVAL: Duration = Duration::from_micros(20);
+/// Interval at which the node asks the members how many bytes they have copied.
+const COPIES_INTERVAL: Duration = Duration::from_secs(5);
 /// Part of the drain timeout that is reserved for leaving gossip and closing connections.
 const DRAIN_RESERVE: Duration = LEAVE_LINGER
     .saturating_add(DRAIN_CONNECTIONS_TIMEOUT)
@@ -93,6 +98,12 @@ impl Node {
         self.status.departure.requested().await;
     }
 
+    /// The time on the node's clock by which a shutdown ends, apart from the export of traces. It is set when the
+    /// shutdown begins, and moves forward while the handoff makes progress.
+    pub fn shutdown_end(&self) -> watch::Receiver<Monotonic> {
+        self.status.departure.end.subscribe()
+    }
+
     /// Shuts the node down gracefully. It announces that it leaves, rejects new requests, finishes those in flight, hands
     /// over hints and slots, leaves gossip, and closes its connections. Only the handoff of slots can exceed
     /// `node.drain_timeout`. Finally the node exports the remaining traces, with a timeout of its own.
@@ -107,9 +118,11 @@ impl Node {
             timeout,
             DRAIN_RESERVE,
         ));
+        self.announce_end(&lock(&deadline));
         let drained = tokio::select! {
             biased;
             drained = self.leave(&deadline) => drained,
+            never = self.watch_copies(&deadline) => match never {},
             () = self.await_end_of_reserve(&deadline) => Drained::Unsafe {
                 reason: format!("not finished within {timeout:?}: {}", self.remaining()),
             },
@@ -118,6 +131,22 @@ impl Node {
         self.report_result(&drained).await;
         self.traces.stop(&*clock).await;
         drained
+    }
+
+    fn announce_end(&self, deadline: &DrainDeadline) {
+        (self.status.departure).announce_end(deadline.latest() + DRAIN_RESERVE);
+    }
+
+    /// Passes the members' reports to the deadline while slots need this node.
+    async fn watch_copies(&self, deadline: &Mutex<DrainDeadline>) -> Infallible {
+        let clock = &self.context.clock;
+        loop {
+            clock.sleep(COPIES_INTERVAL).await;
+            if self.remaining().slots > 0 {
+                let nodes = self.status.status().await.nodes;
+                lock(deadline).observe_copies(&nodes, clock.monotonic());
+            }
+        }
     }
 
     /// Waits until [`DRAIN_RESERVE`] has passed since the deadline, which can move in both directions meanwhile.
@@ -237,6 +266,7 @@ impl Node {
         };
         let (now, was_extended) = (self.context.clock.monotonic(), deadline.is_extended());
         deadline.observe(handoff, now);
+        self.announce_end(deadline);
         if deadline.is_extended() && !was_extended {
             tracing::warn!(
                 slots,

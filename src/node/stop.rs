@@ -33,6 +33,7 @@ impl Node {
     pub async fn stop(self) -> Drained {
         tracing::info!("stopping, and keeping this node's place in the ring");
         let (clock, timeout) = (&self.context.clock, self.status.config.node.drain_timeout);
+        (self.status.departure).announce_end(clock.monotonic() + timeout);
         let stopped = async {
             self.finish_requests().await;
             self.close_connections().await;

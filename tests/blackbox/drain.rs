@@ -1,6 +1,9 @@
 //! Graceful shutdown (drain) of a node.
 
-use std::time::Duration;
+use std::{
+    os::{linux::net::SocketAddrExt as _, unix::net},
+    time::Duration,
+};
 
 use shard_cache_client::{CallOptions, ClientError, Consistency, Ttl, Value};
 use tokio::{
@@ -9,7 +12,7 @@ use tokio::{
 };
 
 use crate::harness::{
-    Cluster, NodeProcess, Options, PATIENCE,
+    Cluster, LaunchOptions, NodeProcess, Options, PATIENCE,
     load::{Load, LoadOptions, read_back, some},
     met,
     relay::{SharedLink, relayed_pair},
@@ -343,4 +346,43 @@ async fn a_drain_whose_handoff_stalls_ends() {
             Some(UNSAFE_DRAIN)
         );
     }
+}
+
+#[tokio::test]
+async fn a_node_asks_systemd_for_more_time_while_one_large_slot_is_copied() {
+    let name = format!("shard-cache-drain-{}", std::process::id());
+    let address = net::SocketAddr::from_abstract_name(&name).expect("a short name");
+    let systemd = net::UnixDatagram::bind_addr(&address).expect("a free name");
+    systemd.set_nonblocking(true).expect("a socket");
+    let systemd = tokio::net::UnixDatagram::from_std(systemd).expect("a socket");
+    let launch = |name: &str| {
+        LaunchOptions::new(name, 2)
+            .setting("cluster.slots", 1)
+            .setting("cluster.replication_factor", 1)
+            .setting("client.quorum.read_quorum", 1)
+            .setting("client.quorum.write_quorum", 1)
+            .setting("node.drain_timeout", "5s")
+            .setting("handoff.bytes_per_second_max", "64KiB")
+    };
+    let supervised = |node| launch(node).variable("NOTIFY_SOCKET", format!("@{name}"));
+    let mut cluster = Cluster::launch(["n1", "n2"].map(supervised)).await;
+    let (client, options) = (cluster.client(0).await, CallOptions::default());
+    // The copy of 3 MiB takes longer than the 30 s after which a handoff without progress ends.
+    for number in 0..96 {
+        let (key, value) = (format!("key-{number}"), Value::from("v".repeat(32 << 10)));
+        let written = client.set(&key, value, Ttl::Never, &options).await;
+        written.expect("the owner is up");
+    }
+    let owner = usize::from(cluster[1].figure("shardcache_entries", &[]).await > 0);
+
+    cluster[owner].terminate();
+    let (mut extensions, mut message) = (0, [0; 256]);
+    while extensions < 4 {
+        let received = tokio::time::timeout(PATIENCE, systemd.recv(&mut message)).await;
+        let length = received.expect("a message in time").expect("a message");
+        extensions += u32::from(message[..length].starts_with(b"EXTEND_TIMEOUT_USEC="));
+    }
+    assert_eq!(cluster[owner].ended(PATIENCE).await.code(), Some(0));
+    let entries = cluster[1 - owner].figure("shardcache_entries", &[]).await;
+    assert_eq!(entries, 96);
 }
