@@ -16,6 +16,7 @@ import os
 import pathlib
 import re
 import subprocess
+import shlex
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -136,14 +137,16 @@ def check_several_machines(checks: Checks, image: str, tarball: pathlib.Path) ->
             new.copy(tarball)
             new.prepare(f"{FEDORA_HOSTS}; tar -xzf {tarball.name} --strip-components=1")
             if new is machines[0]:
-                checks(new, "the first machine creates the secret", create_secret)
+                checks(new, "the first machine creates the secret and the users", create_secret)
             else:
-                new.prepare(f"echo '{machines[0].run('cat cluster.secret').stdout}' > cluster.secret")
+                for file in ("cluster.secret", "users.yaml", "app.token"):
+                    new.prepare(f"echo {shlex.quote(machines[0].run(f'cat {file}').stdout.rstrip())} > {file}")
             new.start("node", serve.replace("--node-name=node1", f"--node-name={name}"))
-        machines[0].until("./shard-cache cluster status | grep ' 3 up'")
+        machines[0].until("./shard-cache cluster status --token-file operator.token | grep ' 3 up'")
         checks(machines[0], "three machines form a healthy cluster", await_health)
-        checks(machines[0], "one machine writes", "./shard-cache set k some-value --consistency all")
-        checks(machines[2], "another one reads", "./shard-cache get k", "some-value")
+        checks(machines[0], "one machine writes", "./shard-cache set k some-value --consistency all --token-file app.token")
+        checks(machines[2], "another one reads", "./shard-cache get k --token-file app.token", "some-value")
+        checks(machines[2], "a client without a token is rejected", "! ./shard-cache get k")
 
 
 def main() -> int:
