@@ -198,8 +198,11 @@ fn one(arguments: &SweepArguments, seed: u64, started: Duration, sum: &Mutex<Swe
 /// The kind of each fault in a history.
 fn kinds_of(history: &History) -> impl Iterator<Item = &str> {
     history.marks.iter().filter_map(|mark| match &mark.event {
-        // A fault's name consists of its kind and its index in the run's list of faults, as in `kill-3`.
-        Event::FaultBegin { fault, .. } => Some(fault.rsplit_once('-')?.0),
+        // A fault's name consists of its kind and its index in the run's list of faults, as in `kill-3`. In an
+        // incident, a colon and the node follow the kind.
+        Event::FaultBegin { fault, .. } => {
+            Some(fault.split_once(':').or(fault.rsplit_once('-'))?.0)
+        }
         _ => None,
     })
 }

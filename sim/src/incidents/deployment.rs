@@ -19,6 +19,7 @@ use super::{HOSTS, OUTSIDE, Site, ledger::Ledger};
 use crate::{
     cluster::lock,
     disk::SimDisk,
+    history::Event,
     node::{self, NodeOptions},
     task,
     world::{HostId, HostState, network::Path},
@@ -188,9 +189,12 @@ impl Deployment {
         reply.await.ok()
     }
 
-    pub(super) fn step(&self, what: &str, index: usize) {
-        let (name, node) = (self.name, self.node_name(index));
-        self.site.step(format!("{what} {node} of {name}"));
+    /// Records a step of the incident at a machine. The report of a failed run lists the steps.
+    pub(super) fn step(&self, kind: &str, index: usize) {
+        self.site.recorder.mark(Event::FaultBegin {
+            fault: format!("{kind}: {} of {}", self.node_name(index), self.name),
+            nodes: vec![self.machine(index, |it| it.host.0.into())],
+        });
     }
 
     /// Starts a node, unless it runs. Its seeds are the present addresses of all planned machines, as with a headless
@@ -275,8 +279,7 @@ impl Deployment {
             }
         };
         if self.request(index, GRACE_PERIOD, stopped).await != Some(Drained::Clean) {
-            self.step("unclean exit of", index);
-            self.site.count("unclean exit");
+            self.step("unclean_exit", index);
         }
         self.site.world.crash(host, HostState::Ended);
     }
@@ -285,7 +288,7 @@ impl Deployment {
     pub(super) async fn mount(&self, indexes: &[usize]) {
         self.terminate(indexes).await;
         for &index in indexes {
-            self.step("mount the volume of", index);
+            self.step("mount", index);
             self.machine(index, |it| {
                 it.directory = it.unmounted.take().or(it.directory.take());
             });
@@ -294,7 +297,7 @@ impl Deployment {
     }
 
     pub(super) fn set_disk_fault(&self, index: usize, fault: Option<DiskFault>) {
-        self.step(&format!("disk fault {fault:?} at"), index);
+        self.step(fault.map_or("disk_repair", |_| "disk_error"), index);
         self.machine(index, |it| {
             it.has_failing_disk = fault.is_some();
             it.directory.iter().for_each(|it| it.set_fault(fault));
@@ -303,7 +306,7 @@ impl Deployment {
 
     /// Cuts or restores all network paths of a machine.
     pub(super) fn set_cut(&self, index: usize, cut: bool) {
-        self.step(if cut { "cut off" } else { "reconnect" }, index);
+        self.step(if cut { "cut_off" } else { "reconnect" }, index);
         let host = self.machine(index, |it| {
             it.is_cut_off = cut;
             it.host

@@ -30,7 +30,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::{
     cluster::lock,
-    history::{Event, Header, Promises},
+    history::{Header, Promises},
     node,
     options::{Load, Network, Options, Topology, option_rng},
     recorder::Recorder,
@@ -92,6 +92,7 @@ impl Options {
             Incident::ReplicaSetLost => 6,
             Incident::MachinesLost => 5,
             Incident::ScaleDown => rng.random_range(3..=5),
+            Incident::AddressReuse => 3 + u16::from(rng.random_ratio(1, 4)),
             _ => [3, 3, 4, 5][rng.random_range(0..4)],
         };
         let has_directories = match incident {
@@ -167,12 +168,6 @@ impl Site {
             self.world.sleep(POLL_INTERVAL).await;
         }
         true
-    }
-
-    /// Records a step of the incident, which the report of a failed run lists.
-    fn step(&self, fault: String) {
-        let nodes = Vec::new();
-        self.recorder.mark(Event::FaultBegin { fault, nodes });
     }
 
     fn count(&self, path: &'static str) {

@@ -39,7 +39,7 @@ impl Deployment {
         let status = self.request(index, COMMAND_TIMEOUT, status).await;
         for step in status.into_iter().flat_map(|it| it.next_steps) {
             if self.try_step(index, &step).await {
-                self.step(&format!("took the advice `{}` of", step.text), index);
+                self.step(&format!("advice_{}", step.action), index);
                 return self.site.count(match step.loses_data {
                     true => "advice that loses data",
                     false => "advice that loses nothing",
@@ -86,17 +86,15 @@ impl Deployment {
         let names = Vec::from_iter(indexes.iter().map(|it| self.node_name(*it)));
         let accepts_losses =
             accepts_losses || self.site.options.plant == Some(PlantedBug::ForgetUnchecked);
-        self.step(
-            &format!("forget {names:?}, accepting losses: {accepts_losses}, at"),
-            at,
-        );
-        let forgotten = async move {
-            let mut is_done = true;
-            for name in names {
-                is_done &= admin.forget(&name).await.is_ok();
-            }
-            is_done
+        for &index in indexes {
+            self.step("forget", index);
+        }
+        let request = shard_cache_proto::cluster::ForgetRequest {
+            nodes: names,
+            accept_losses: accepts_losses,
+            ..Default::default()
         };
+        let forgotten = async move { admin.forget(request).await.is_ok() };
         let is_done = self.request(at, COMMAND_TIMEOUT, forgotten).await == Some(true);
         self.site.count(if is_done {
             "forget executed"

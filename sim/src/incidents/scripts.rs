@@ -78,7 +78,7 @@ async fn stop(cluster: &Deployment, indexes: &[usize]) {
 async fn reuse_address(site: &Site) -> Result<(), String> {
     let nodes = site.options.topology.nodes;
     let staging = async || {
-        let prefix = if site.one_in(2) { "node" } else { "staging" };
+        let prefix = if site.one_in(3) { "staging" } else { "node" };
         let hosts = nodes..nodes + 3 + u16::from(site.one_in(2));
         let cluster = Deployment::form(site, ("staging", prefix), hosts, |_, _| {}).await?;
         cluster.fill(0..KEYS * 3 / 4).await?;
@@ -105,8 +105,9 @@ async fn reuse_address(site: &Site) -> Result<(), String> {
     if site.one_in(2) {
         production.start(production.add(host));
     } else {
-        // A node moves to the address. In half of the runs, the two clusters swap addresses.
-        let moved = production.choose(1);
+        // The last node moves to the address, and may have the name of its previous user. In half of the runs, the two
+        // clusters swap addresses.
+        let moved = [production.planned().len() - 1];
         stop(&production, &moved).await;
         let former = production.machine(moved[0], |it| std::mem::replace(&mut it.host, host));
         production.start_all(&moved);
@@ -115,7 +116,7 @@ async fn reuse_address(site: &Site) -> Result<(), String> {
     site.pause(0..=20).await;
     staging.machine(freed, |it| it.host = spare);
     staging.start_all(&staging.planned());
-    site.pause(15..=30).await;
+    site.pause(10..=20).await;
     let (first, second) = (production.settle().await, staging.settle().await);
     finish(&production, first)
         .await
@@ -176,7 +177,7 @@ async fn mount_late(cluster: &Deployment) -> Result<(), String> {
     let rebooted = if site.one_in(3) { &late } else { &all };
     stop(cluster, rebooted).await;
     for &index in &late {
-        cluster.step("unmount the volume of", index);
+        cluster.step("unmount", index);
         cluster.machine(index, |it| {
             it.unmounted = it.directory.replace(MemoryDisk::default())
         });
@@ -216,36 +217,28 @@ async fn restart_beside_small_node(site: &Site) -> Result<(), String> {
     finish(&cluster, Ok(())).await
 }
 
-/// Restarts the nodes from the highest index down, as Kubernetes does. The node that is down has lost its volume in half
-/// of the runs.
+/// Restarts the nodes from the highest index down, as Kubernetes does. Another node crashes before the rollout, or after the
+/// first node has exited. It has lost its volume in half of the runs.
 async fn roll_out(cluster: &Deployment) -> Result<(), String> {
     let site = &cluster.site;
-    let down = if site.one_in(2) {
-        0
-    } else {
-        cluster.choose(1)[0]
-    };
-    cluster.kill(
-        down,
-        if site.one_in(2) {
-            HostState::Gone
-        } else {
-            HostState::Ended
-        },
-    );
+    let mut restarted = cluster.planned();
+    let down = restarted.remove(site.below(restarted.len()));
+    restarted.reverse();
+    if site.one_in(4) {
+        cluster.terminate(&restarted[..1]).await;
+    }
+    cluster.kill(down, [HostState::Gone, HostState::Ended][site.below(2)]);
     if site.one_in(2) {
         cluster.machine(down, Machine::erase_directory);
     }
-    site.pause(if site.one_in(4) { 20..=30 } else { 0..=8 })
-        .await;
-    for index in cluster.running().into_iter().rev() {
+    let seconds = if site.one_in(4) { 20..=30 } else { 0..=8 };
+    site.pause(seconds).await;
+    for index in restarted {
         cluster.terminate(&[index]).await;
         site.pause(0..=2).await;
         cluster.start(index);
-        if !site
-            .wait_until(READY_TIMEOUT, || cluster.is_ready(index))
-            .await
-        {
+        let is_ready = site.wait_until(READY_TIMEOUT, || cluster.is_ready(index));
+        if !is_ready.await {
             cluster.start(down);
             cluster.follow_advice().await?;
         }
