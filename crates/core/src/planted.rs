@@ -28,28 +28,16 @@ pub enum Bug {
     /// A restarted node counts as a full owner, which has every acknowledged write, without copying any data. Repair is
     /// disabled.
     EmptyIsFull,
-    /// A ring with acknowledged writes gives way to an older ring of another cluster.
-    ForeignRingWins,
-    /// A node with a data directory accepts the loss of slots by default.
-    LossesAccepted,
-    /// `cluster forget` does not refuse if slots would be lost.
-    ForgetUnchecked,
-    /// A finished handoff does not count when a ring decides whether a slot is lost.
-    HandoffIgnored,
 }
 
 impl Bug {
     /// All bugs.
-    pub const ALL: [Self; 9] = [
+    pub const ALL: [Self; 5] = [
         Self::AckBeforeStore,
         Self::HintsDropped,
         Self::DeletesForgotten,
         Self::StaleWins,
         Self::EmptyIsFull,
-        Self::ForeignRingWins,
-        Self::LossesAccepted,
-        Self::ForgetUnchecked,
-        Self::HandoffIgnored,
     ];
 
     #[must_use]
@@ -60,10 +48,6 @@ impl Bug {
             Self::DeletesForgotten => "deletes_forgotten",
             Self::StaleWins => "stale_wins",
             Self::EmptyIsFull => "empty_is_full",
-            Self::ForeignRingWins => "foreign_ring_wins",
-            Self::LossesAccepted => "losses_accepted",
-            Self::ForgetUnchecked => "forget_unchecked",
-            Self::HandoffIgnored => "handoff_ignored",
         }
     }
 
