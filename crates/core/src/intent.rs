@@ -45,6 +45,19 @@ pub struct TransactionId {
 }
 
 impl TransactionId {
+    /// The id before the first transaction of a new record. `unique` is a new version of its creator.
+    pub const fn of_new_record(unique: Version) -> Self {
+        Self {
+            record: scrambled(unique),
+            number: 0,
+        }
+    }
+
+    /// The process id of the node that has created the record.
+    pub const fn creator(self) -> u64 {
+        scrambled(self.record).writer
+    }
+
     pub fn decision_key(self) -> Key {
         let mut name = Vec::with_capacity(16);
         put_version(&mut name, self.record);
@@ -52,11 +65,18 @@ impl TransactionId {
     }
 }
 
+/// Mixes the stamp into the writer, and is its own inverse. The names of a process thus reach all slots, even if its id
+/// contains a hash tag.
+const fn scrambled(version: Version) -> Version {
+    let mask = version.stamp.raw().wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    Version::new(version.stamp, version.writer ^ mask)
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Outcome {
     Committed,
     Aborted,
-    /// The decision record is missing.
+    /// The decision record is missing. The transaction may have been acknowledged, so its intents count as committed.
     Lost,
 }
 
@@ -229,9 +249,8 @@ impl<'a> Intent<'a> {
     /// What replaces the intent after this outcome. `None` is a tombstone.
     pub fn resolved(&self, outcome: Outcome) -> Option<Content> {
         match outcome {
-            Outcome::Committed => Some((self.new_value()?, self.new_expires_at)),
+            Outcome::Committed | Outcome::Lost => Some((self.new_value()?, self.new_expires_at)),
             Outcome::Aborted => Some((self.old_value()?, self.old_expires_at)),
-            Outcome::Lost => None,
         }
     }
 

@@ -7,9 +7,12 @@ use shard_cache_node::{
     key::Key,
     telemetry::{ReplicaOp, ReplicaOutcome},
 };
-use shard_cache_sim::world::HostId;
+use shard_cache_sim::world::{HostId, HostState};
 
-use super::redis_cluster::{RedisCluster, path};
+use super::{
+    redis_cluster::{RedisCluster, execute, path},
+    run_for,
+};
 
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
@@ -67,6 +70,59 @@ fn a_transaction_within_a_hash_tag_takes_two_round_trips_and_has_an_owner_as_its
         );
     }
     assert_eq!(sequencers.len(), 3);
+}
+
+/// Hash tags whose keys this node owns.
+fn tags_of(cluster: &RedisCluster, node: usize) -> impl Iterator<Item = String> {
+    let coordinator = cluster.nodes[node].coordinator();
+    let tags = (0..).map(|it| format!("{{{it}}}"));
+    tags.filter(|it| {
+        coordinator
+            .owner_rank(&Key::new(it.clone().into()))
+            .is_some()
+    })
+}
+
+#[test]
+fn keys_stay_available_and_consistent_if_the_set_of_their_coordinator_fails() {
+    let cluster = nine_nodes();
+    let (own, other) = (tags_of(&cluster, 0), tags_of(&cluster, 3));
+    let tags = Vec::from_iter(own.zip(other).take(16));
+    for (number, (own, other)) in tags.iter().enumerate() {
+        // Every other transaction also changes a key of the failing set.
+        let third = [own, other][number % 2];
+        let transaction = format!("MULTI; INCR {third}c; INCR {other}a; INCR {other}b; EXEC");
+        cluster.spawn(0, |mut client| async move {
+            while execute(&mut client, &transaction).await.starts_with('*') {}
+        });
+        // The failure meets the clients in different rounds.
+        run_for(&cluster.world, ROUND_TRIP / 4);
+    }
+    run_for(&cluster.world, 20 * ROUND_TRIP);
+    (0..3).for_each(|it| cluster.world.crash(HostId(it), HostState::Ended));
+    assert!(cluster.nodes[3].store().intents() > 0);
+
+    let gets = tags
+        .iter()
+        .map(|it| format!("; INCRBY {0}a 0; INCRBY {0}b 0", it.1));
+    let (reply, _) = cluster.execute(3, &format!("MULTI{}; EXEC", String::from_iter(gets)));
+    let sums = Vec::from_iter(reply.lines().skip(1));
+    assert_eq!(sums.len(), 2 * tags.len(), "{reply}");
+    assert!(
+        sums.chunks(2)
+            .all(|it| it[0] == it[1] && it[0] != ":0" && it[0].starts_with(':')),
+        "{reply}"
+    );
+}
+
+#[test]
+fn a_node_reuses_one_decision_record_for_each_set() {
+    let cluster = nine_nodes();
+    let transactions = (0..12).map(|it| format!("MSET {{{it}}}a 1 {{{it}}}b 1"));
+    for transaction in transactions {
+        cluster.execute(0, &transaction);
+    }
+    assert_eq!(cluster.nodes[0].metrics().decision_records_created.get(), 3);
 }
 
 #[test]

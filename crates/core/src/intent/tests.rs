@@ -1,6 +1,9 @@
+use std::collections::BTreeSet;
+
 use super::*;
 use crate::{
     collections::{Collection as _, List},
+    key::{KeyHash, Partitioner},
     value::FLAT_BYTES_MAX,
 };
 
@@ -59,8 +62,22 @@ fn an_intent_resolves_to_either_value_with_its_expiry() {
             assert_eq!(intent.id, ID);
             assert_eq!(&intent.resolved(Outcome::Aborted), old);
             assert_eq!(&intent.resolved(Outcome::Committed), new);
-            assert_eq!(intent.resolved(Outcome::Lost), None);
+            assert_eq!(&intent.resolved(Outcome::Lost), new);
         }
+    }
+}
+
+#[test]
+fn the_records_of_a_process_reach_all_slots() {
+    let writer = u64::from_le_bytes(*b"a{tag}bc");
+    let ids = (0..16 * 1024).map(|count| {
+        TransactionId::of_new_record(Version::new(Stamp::new(1 << 40, 2 * count), writer))
+    });
+    assert!(ids.clone().all(|it| it.creator() == writer));
+    for key_hash in [KeyHash::Xxh3, KeyHash::Redis] {
+        let (slots, names) = (1024, ids.clone().map(TransactionId::decision_key));
+        let reached = BTreeSet::from_iter(names.map(|it| it.slot(Partitioner { slots, key_hash })));
+        assert_eq!(reached.len(), slots.into(), "{key_hash:?}");
     }
 }
 

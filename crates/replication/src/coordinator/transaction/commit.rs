@@ -149,10 +149,10 @@ impl Transaction<'_> {
                 .filter(|it| !it.observed.is_leased)
                 .map(|it| it.key.clone()),
         );
-        let claim = self.claim_decision_record().await?;
+        let claim = self.claim_decision_record(&changed).await?;
         let decision = match self.has_locks && changed.len() <= PROMISED_KEYS_MAX {
             true => self.lock_and_store(&mut changed, read, &claim).await,
-            false => self.store_and_validate(&mut changed, read, claim.id).await,
+            false => self.store_and_validate(&mut changed, read, &claim).await,
         };
         self.decide_and_resolve(changed, claim, decision).await
     }
@@ -163,10 +163,18 @@ impl Transaction<'_> {
             .for_each(|it| self.coordinator.release(key, it));
     }
 
-    pub(super) async fn claim_decision_record(&self) -> Result<Claim, Setback> {
+    pub(super) async fn claim_decision_record(
+        &self,
+        changed: &[Changed],
+    ) -> Result<Claim, Setback> {
         let coordinator = self.coordinator;
+        let locations = coordinator.decision_locations(changed.iter().map(|it| &it.key));
         Ok(coordinator
-            .claim_record(&coordinator.decision_records, self.options.timeout)
+            .claim_record(
+                &coordinator.decision_records,
+                &locations,
+                self.options.timeout,
+            )
             .await?)
     }
 
@@ -190,30 +198,17 @@ impl Transaction<'_> {
         claim: &Claim,
     ) -> Result<Promise, Setback> {
         self.enter("transaction.lock");
-        let (this, id) = (&*self, claim.id);
-        // The record must exist before an intent names it.
-        let early = async {
-            if claim.is_held {
-                None
-            } else {
-                Some(this.prepare_decision(id).await)
-            }
-        };
+        let this = &*self;
         let locks = in_waves(changed.iter_mut(), |_| 0, |it| this.prepare(it));
-        let (locks, copies, early) = join3(locks, this.confirm_copies(read), early).await;
-        let early = all_of(locks).and(copies).and(early.transpose())?;
+        let (locks, copies) = join(locks, this.confirm_copies(read)).await;
+        all_of(locks).and(copies)?;
         self.enter("transaction.store");
         let this = &*self;
-        let decision = async {
-            match early {
-                Some(promise) => Ok(promise),
-                None => this.prepare_decision(id).await,
-            }
-        };
+        let decision = this.prepare_decision(claim);
         let intents = in_waves(
             changed.iter_mut(),
             |it| it.bytes(),
-            |it| this.store_intent(it, id),
+            |it| this.store_intent(it, claim.id),
         );
         let (intents, reads, decision) = join3(intents, this.validate_reads(read), decision).await;
         all_of(intents).and(reads).and(decision)
@@ -224,7 +219,7 @@ impl Transaction<'_> {
         &mut self,
         changed: &mut [Changed],
         read: &[(Key, Observed)],
-        id: TransactionId,
+        claim: &Claim,
     ) -> Result<Promise, Setback> {
         self.enter("transaction.store");
         let this = &*self;
@@ -235,7 +230,7 @@ impl Transaction<'_> {
             let prepared = match decision {
                 Some(_) => keys.await,
                 None => {
-                    let (prepared, promise) = join(keys, this.prepare_decision(id)).await;
+                    let (prepared, promise) = join(keys, this.prepare_decision(claim)).await;
                     decision = Some(promise?);
                     prepared
                 }
@@ -245,7 +240,7 @@ impl Transaction<'_> {
                 in_waves(
                     some.iter_mut(),
                     |it| it.bytes(),
-                    |it| this.store_intent(it, id),
+                    |it| this.store_intent(it, claim.id),
                 )
                 .await,
             )?;
@@ -278,7 +273,7 @@ impl Transaction<'_> {
             return Ok(());
         }
         let is_resolved = self.resolve_all(&mut changed, claim.id, outcome).await;
-        if is_resolved && (claim.is_held || decision.is_ok()) {
+        if is_resolved {
             claim.reuse();
         }
         decision.and(match outcome {
@@ -287,9 +282,9 @@ impl Transaction<'_> {
         })
     }
 
-    /// An intent without a decision record would delete its key, so this fails if the record is missing.
-    pub(super) async fn prepare_decision(&self, id: TransactionId) -> Result<Promise, Setback> {
-        let key = id.decision_key();
+    /// Gets the promise for the decision record. Fails if the record is missing, or if another node has aborted the transaction.
+    pub(super) async fn prepare_decision(&self, claim: &Claim) -> Result<Promise, Setback> {
+        let key = claim.id.decision_key();
         let mut promise = self
             .ask(&key, Round::PrepareDecision, PROMPT_RECORD)
             .await?;
@@ -298,8 +293,12 @@ impl Transaction<'_> {
             .record()
             .and_then(Record::value)
             .and_then(Decision::decode);
-        match Decision::outcome_of(stored, id.number) {
+        match Decision::outcome_of(stored, claim.id.number) {
             None => Ok(promise),
+            Some(Outcome::Lost) => {
+                claim.note_missing();
+                Err(Setback::Conflict)
+            }
             Some(_) => Err(Setback::Conflict),
         }
     }

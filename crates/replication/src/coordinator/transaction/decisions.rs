@@ -2,8 +2,16 @@
 //!
 //! The reply records of the sequencer are created and reused in the same way.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
+use smallvec::SmallVec;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::{
@@ -16,7 +24,8 @@ use crate::{
         request::{RequestError, RequestOptions},
     },
     intent::{Decision, Outcome, TransactionId},
-    key::Key,
+    key::{Database, Key, Slot},
+    ring::slot_snapshot::SlotSnapshot,
     store::Lookup,
     sync::{Mutex, lock},
     update::{Change, Condition, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome},
@@ -26,15 +35,52 @@ use crate::{
 const RECORDS_MAX: usize = 256;
 /// A decision record expires this long after its last use.
 pub(super) const RECORD_LIFE: Duration = Duration::from_secs(30 * 24 * 3600);
-/// Maximum number of names that a node tries, to find one in a slot that it owns.
-const NAMES_MAX: usize = 256;
+/// To find a name in a suitable slot, a node tries this many names for each slot of the cluster. It then takes any name.
+const NAMES_PER_SLOT: usize = 16;
+/// Maximum number of keys among whose owners a transaction looks for an idle decision record.
+const CANDIDATES_MAX: usize = 16;
 /// Pause before the next attempt to read or store a decision.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(10);
 
+/// The slots in which a record should be.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Location {
+    /// The slots that this node owns.
+    Own,
+    /// The slots that have the same owners. The number is the sum of their node ids.
+    Owners(u64),
+}
+
+impl Location {
+    fn of_owners(snapshot: &SlotSnapshot, slot: Slot) -> Self {
+        let owners = snapshot.configuration(slot).into_iter();
+        let ids = owners.flat_map(|it| it.owners()).map(|it| it.node_id.0);
+        Self::Owners(ids.fold(0, u64::wrapping_add))
+    }
+
+    /// The location of a record in `slot` that was created for this location. The owners of the slot may have changed since.
+    fn updated(self, snapshot: &SlotSnapshot, slot: Slot) -> Self {
+        match self {
+            Self::Own => self,
+            Self::Owners(_) => Self::of_owners(snapshot, slot),
+        }
+    }
+}
+
+/// A record that is not in use.
+struct IdleRecord {
+    /// Its last transaction.
+    id: TransactionId,
+    /// The root of its slot when it was created. It changes if the slot is lost.
+    root: Option<u64>,
+}
+
+/// A node creates a record only if its location has no idle one, so each has about `RECORDS_MAX` at most.
+type IdleRecords = Arc<Mutex<BTreeMap<Location, Vec<IdleRecord>>>>;
+
 /// The decision records of this process, or its reply records.
 pub(in crate::coordinator) struct DecisionRecords {
-    /// The last transaction of each record that is not in use.
-    idle: Arc<Mutex<Vec<TransactionId>>>,
+    idle: IdleRecords,
     permits: Arc<Semaphore>,
     /// A new record expires after this time. It is reused during the first half of it.
     life: Duration,
@@ -52,82 +98,158 @@ impl DecisionRecords {
             life,
         }
     }
+
+    fn pop(&self, location: Location) -> Option<IdleRecord> {
+        lock(&self.idle).get_mut(&location)?.pop()
+    }
+
+    fn is_recent(&self, record: &IdleRecord, now_millis: u64) -> bool {
+        record.id.record.expiry(self.life / 2) > now_millis
+    }
+
+    /// Forgets old records, including those of owners that no slot has any longer.
+    fn prune(&self, now_millis: u64) {
+        lock(&self.idle).retain(|_, records| {
+            records.retain(|it| self.is_recent(it, now_millis));
+            !records.is_empty()
+        });
+    }
 }
 
 /// The use of a record by one transaction. Dropping it abandons the record.
 pub(super) struct Claim {
-    idle: Arc<Mutex<Vec<TransactionId>>>,
+    idle: IdleRecords,
+    location: Location,
+    root: Option<u64>,
     pub(in crate::coordinator) id: TransactionId,
-    /// Whether this node has a copy of the record, which thus exists.
-    pub(in crate::coordinator) is_held: bool,
+    is_missing: AtomicBool,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Claim {
+    /// Notes that the owners do not have the record. It is then never reused.
+    pub(super) fn note_missing(&self) {
+        self.is_missing.store(true, Ordering::Relaxed);
+    }
+
     /// Lets another transaction use the record. If this one has committed, all its intents must be resolved, because a higher
     /// number in the record makes them count as aborted.
     pub(super) fn reuse(self) {
-        lock(&self.idle).push(self.id);
+        if !self.is_missing.load(Ordering::Relaxed) {
+            let (id, root) = (self.id, self.root);
+            let mut idle = lock(&self.idle);
+            (idle.entry(self.location).or_default()).push(IdleRecord { id, root });
+        }
     }
 }
 
 impl Coordinator {
-    /// Takes an idle record, or creates one.
+    /// The locations for the decision record of a transaction that changes these keys: the owners of one of them.
+    ///
+    /// A client's key comes before a reply record. A key that this node does not own comes before one that it owns, so that
+    /// this node and the decision are not lost together.
+    pub(super) fn decision_locations<'k>(
+        &self,
+        changed: impl Iterator<Item = &'k Key>,
+    ) -> SmallVec<[Location; CANDIDATES_MAX]> {
+        let snapshot = self.map.snapshot.load();
+        let (mut best, mut locations) = ((true, true), SmallVec::new());
+        for key in changed {
+            let slot = snapshot.slot(key);
+            let rank = (
+                Database::is_decision(key.bytes()),
+                self.owns(&snapshot, slot),
+            );
+            if rank < best {
+                best = rank;
+                locations.clear();
+            }
+            if rank == best && locations.len() < CANDIDATES_MAX {
+                locations.push(Location::of_owners(&snapshot, slot));
+            }
+        }
+        locations
+    }
+
+    fn owns(&self, snapshot: &SlotSnapshot, slot: Slot) -> bool {
+        (snapshot.configuration(slot))
+            .is_some_and(|it| it.owners().iter().any(|owner| owner.node_id == self.own))
+    }
+
+    /// Takes an idle record in one of the locations, or creates one.
     pub(super) async fn claim_record(
         &self,
         records: &DecisionRecords,
+        locations: &[Location],
         timeout: Duration,
     ) -> Result<Claim, UpdateError> {
         let permit = Arc::clone(&records.permits).acquire_owned().await.ok();
-        let is_held = |id: TransactionId| {
-            !matches!(
-                self.store.peek(&id.decision_key(), self.now_millis()),
-                Lookup::Miss(_)
-            )
-        };
-        let idle = std::iter::from_fn(|| lock(&records.idle).pop())
-            .map(|id| (id, is_held(id)))
-            .find(|(id, is_held)| {
-                id.record.expiry(records.life / 2) > self.now_millis()
-                    && (*is_held || self.owner_rank(&id.decision_key()).is_none())
-            });
-        let (mut id, is_held) = match idle {
-            Some(last) => last,
-            None => Box::pin(self.create_record(records.life, timeout))
-                .await
-                .map(|id| (id, is_held(id)))?,
+        let idle = (locations.iter()).find_map(|it| Some((*it, self.take_idle(records, *it)?)));
+        let (location, IdleRecord { mut id, root }) = match idle {
+            Some(idle) => idle,
+            None => Box::pin(self.create_record(records, locations, timeout)).await?,
         };
         id.number += 1;
         Ok(Claim {
             idle: Arc::clone(&records.idle),
+            location,
+            root,
             id,
-            is_held,
+            is_missing: AtomicBool::new(false),
             _permit: permit,
         })
     }
 
+    /// Takes a record that still exists. Moves records whose owners have changed to their present location.
+    fn take_idle(&self, records: &DecisionRecords, location: Location) -> Option<IdleRecord> {
+        let (snapshot, now_millis) = (self.map.snapshot.load(), self.now_millis());
+        loop {
+            let record = records.pop(location)?;
+            let key = record.id.decision_key();
+            let slot = snapshot.slot(&key);
+            let may_be_missing = !records.is_recent(&record, now_millis)
+                || snapshot.root(slot) != record.root
+                || snapshot.is_full(slot)
+                    && matches!(self.store.peek(&key, now_millis), Lookup::Miss(_));
+            match location.updated(&snapshot, slot) {
+                _ if may_be_missing => {}
+                present if present == location => return Some(record),
+                present => lock(&records.idle).entry(present).or_default().push(record),
+            }
+        }
+    }
+
     async fn create_record(
         &self,
-        life: Duration,
+        records: &DecisionRecords,
+        locations: &[Location],
         timeout: Duration,
-    ) -> Result<TransactionId, UpdateError> {
-        let new = || TransactionId {
-            record: self.next_version(),
-            number: 0,
+    ) -> Result<(Location, IdleRecord), UpdateError> {
+        records.prune(self.now_millis());
+        let snapshot = self.map.snapshot.load();
+        let new = || TransactionId::of_new_record(self.next_version());
+        let located = |id: TransactionId| {
+            let slot = snapshot.slot(&id.decision_key());
+            let is_in = |location: &&Location| match location {
+                Location::Own => self.owns(&snapshot, slot),
+                Location::Owners(_) => **location == Location::of_owners(&snapshot, slot),
+            };
+            Some((*locations.iter().find(is_in)?, id))
         };
-        let is_own = |id: &TransactionId| self.owner_rank(&id.decision_key()).is_some();
-        let own = std::iter::repeat_with(new).take(NAMES_MAX).find(is_own);
-        let id = own.unwrap_or_else(new);
-        let now = self.clock.monotonic();
-        let options = RequestOptions::quorum(now, now + timeout);
+        let (location, id) = std::iter::repeat_with(new)
+            .take(NAMES_PER_SLOT * snapshot.slots().count())
+            .find_map(located)
+            .unwrap_or_else(|| (*locations.first().unwrap_or(&Location::Own), new()));
+        let (key, now) = (id.decision_key(), self.clock.monotonic());
+        let root = snapshot.root(snapshot.slot(&key));
         let update = Update {
-            expiry: Expiry::Replace(Some(life)),
+            expiry: Expiry::Replace(Some(records.life)),
             ..store_decision(Condition::Always, id, false)
         };
+        self.repeat_update(&key, update, RequestOptions::quorum(now, now + timeout))
+            .await?;
         self.metrics.decision_records_created.inc();
-        self.repeat_update(&id.decision_key(), update, options)
-            .await
-            .map(|_| id)
+        Ok((location, IdleRecord { id, root }))
     }
 
     /// Executes an update that does no harm if it is applied twice, without the key's queue.

@@ -12,7 +12,7 @@ use crate::{
         update::rounds::RoundsOutcome,
     },
     intent::{Intent, Outcome},
-    key::Key,
+    key::{Database, Key},
     store::Record,
     update::{NotUpdated, UpdateError},
 };
@@ -53,7 +53,10 @@ impl Coordinator {
                 .await;
             let outcome =
                 decided.map_err(|_undecided| UpdateError::NotApplied(NotUpdated::Late))?;
-            let resolved = Record::of_content(*ballot, intent.resolved(outcome));
+            // Without its reply record, the origin of a forward reports an unknown outcome.
+            let is_unknown = outcome == Outcome::Lost && Database::is_decision(attempt.key.bytes());
+            let content = intent.resolved(outcome).filter(|_| !is_unknown);
+            let resolved = Record::of_content(*ballot, content);
             let patch = self.patch(attempt, record, &resolved);
             let attempt = Attempt {
                 substitute: patch.as_ref(),

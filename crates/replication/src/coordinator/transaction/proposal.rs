@@ -93,9 +93,9 @@ impl Transaction<'_> {
     ) -> Result<(), Setback> {
         let claim = match changed.is_empty() {
             true => None,
-            false => Some(self.claim_decision_record().await?),
+            false => Some(self.claim_decision_record(&changed).await?),
         };
-        let id = claim.as_ref().filter(|it| it.is_held).map(|it| it.id);
+        let id = claim.as_ref().map(|it| it.id);
         let Some((proposal, intents)) = self.proposal_of(&mut changed, read, &placements, id)
         else {
             claim.into_iter().for_each(|it| it.reuse());
@@ -115,14 +115,12 @@ impl Transaction<'_> {
         self.leased.extend(changed.iter().map(|it| it.key.clone()));
         let (accepted, decision) = join(
             self.ask_peers(&proposal, &placements[0]),
-            self.prepare_decision(claim.id),
+            self.prepare_decision(&claim),
         )
         .await;
         if let Err(refusal) = accepted {
             self.give_up(&proposal, refusal.may_be_stored);
-            if decision.is_ok() {
-                claim.reuse();
-            }
+            claim.reuse();
             return Err(refusal.setback);
         }
         for (((it, proposed), placement), intent) in changed

@@ -236,12 +236,14 @@ impl Transaction<'_> {
     ) -> bool {
         let this = &*self;
         let sent = changed.iter_mut().filter(|it| it.intent.is_some());
+        // A failure must not omit the later waves. Their intents would count as committed if the decision record is lost.
         let results = in_waves(
             Vec::from_iter(sent),
             |it| it.bytes(),
-            |it| this.resolve(it, (id, outcome)),
+            |it| this.resolve(it, (id, outcome)).map(Ok),
         )
         .await;
+        let results = Vec::from_iter(results.into_iter().flatten());
         let is_resolved = results.iter().all(Result::is_ok);
         self.rewritten = results.into_iter().flatten().flatten().collect();
         is_resolved

@@ -18,7 +18,10 @@ use crate::{
         Coordinator, RequestError, RequestOptions,
         contention::RecentKeys,
         request::UNKNOWN,
-        transaction::{LEASE_MAX, decisions::DecisionRecords},
+        transaction::{
+            LEASE_MAX,
+            decisions::{DecisionRecords, Location},
+        },
         update::forwarding::operation,
     },
     intent::{ReplyRecord, TransactionId},
@@ -163,7 +166,7 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<ForwardOutcome, RequestError> {
         let claim = self
-            .claim_record(&self.sequencing.reply_records, timeout)
+            .claim_record(&self.sequencing.reply_records, &[Location::Own], timeout)
             .await?;
         let (id, now) = (claim.id, self.clock.now());
         let handle = self.expect_results(now.monotonic + patience)?;
