@@ -160,6 +160,10 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),
     (PlantedBug::RepliesNotStored, "empty-queues.yaml"),
     (
+        PlantedBug::DecisionLostWithCoordinator,
+        "lost-replica-set.yaml",
+    ),
+    (
         PlantedBug::PowerLossIgnored,
         "power-loss-in-a-partition.yaml",
     ),

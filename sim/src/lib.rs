@@ -13,6 +13,7 @@
 //!   requests; [`faults`]: fault injection
 //! - `local_reads`: clients that read from the own copies of nodes
 //! - `collections`: clients of large lists and hashes; `hot_keys`: clients that compete for two keys
+//! - `accounts`: clients whose keys must survive the loss of other slots
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
 //! - [`one_fault`]: runs in which clients of healthy nodes must not notice a fault; `redis_client` reports to their judge
@@ -32,6 +33,7 @@
     reason = "only this repository uses this crate, so self-explanatory items need no comment"
 )]
 
+mod accounts;
 mod availability;
 pub mod cli;
 mod client_bugs;

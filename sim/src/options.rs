@@ -365,6 +365,9 @@ pub struct Load {
     pub collections: u32,
     /// Pushes and pops per second on a list that is mostly empty. Runs in which nodes may evict omit them.
     pub queues: u32,
+    /// Number of accounts: three counters that one or two Redis clients keep incrementing in transactions. Use them only if
+    /// nodes neither evict nor lose unsynced writes.
+    pub accounts: u16,
     /// Number of Redis clients at each node that keep changing the same two keys, with updates and transactions. Runs in
     /// which nodes may evict omit them.
     pub hot_key_clients: u16,
@@ -400,6 +403,7 @@ impl Default for Load {
             transactions: 0,
             collections: 0,
             queues: 0,
+            accounts: 0,
             hot_key_clients: 0,
             local_reads: 0,
         }

@@ -7,7 +7,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::{
-    availability,
+    accounts, availability,
     client_request::ClientRequest,
     cluster::Cluster,
     collections::{self, queues},
@@ -184,6 +184,9 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     }
     if cluster.options().load.queues > 0 && keyspace::is_ample(&cluster.options().topology) {
         working.push(begin(cluster, queues::run(cluster.clone(), until)));
+    }
+    if cluster.options().load.accounts > 0 {
+        working.push(begin(cluster, accounts::run(cluster.clone(), until)));
     }
     if cluster.options().load.hot_key_clients > 0 && keyspace::is_ample(&cluster.options().topology)
     {

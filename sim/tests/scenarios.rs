@@ -51,6 +51,13 @@ fn a_cluster_that_syncs_each_batch_loses_nothing_in_blackouts() {
 }
 
 #[test]
+fn transactions_keep_their_keys_if_other_slots_are_lost() {
+    for name in ["lost-replica-set.yaml", "lost-slots.yaml"] {
+        assert_expected_verdict(&examples().join(name));
+    }
+}
+
+#[test]
 fn slots_that_move_in_batches_settle_and_keep_their_data() {
     assert_expected_verdict(&examples().join("many-slots.yaml"));
 }

@@ -182,6 +182,8 @@ pub enum PlantedBug {
     DecisionReusedEarly,
     /// The sequencer stores no replies of forwards if the changes of their group cancel out.
     RepliesNotStored,
+    /// A decision record is lost with its coordinator, and the keys that have its intents are deleted.
+    DecisionLostWithCoordinator,
     /// A ring with acknowledged writes gives way to an older ring of another cluster.
     ForeignRingWins,
     /// A node acknowledges writes that its log has failed to store.
@@ -285,6 +287,7 @@ impl PlantedBug {
             | Self::NoSecondRead
             | Self::CommitUnconditional
             | Self::ResolveUnconditional
+            | Self::DecisionLostWithCoordinator
             | Self::DecisionReusedEarly => Invariant::Serializable,
             Self::FlushForgotten => Invariant::FlushFinal,
             Self::KeysLeftOut => Invariant::ScanComplete,

@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
 use shard_cache_node::{
-    intent::{Decision, Intent, Outcome as Decided, ReplyRecord},
+    intent::{Decision, Intent, Outcome as Decided, ReplyRecord, TransactionId},
     key::{Database, Slot},
     peer::PeerParts,
     store::{Form, Record, Value},
     transport::wire,
+    version::{Stamp, Version},
 };
 use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 
@@ -40,7 +41,10 @@ struct Received {
 impl Received {
     /// Whether the sender has created the decision record. `None` for other keys.
     fn is_from_creator(&self) -> Option<bool> {
-        Database::is_decision(&self.key).then(|| self.key.ends_with(&self.sender.to_le_bytes()))
+        let mut name = self.key.strip_prefix(&*Database::of_decision(&[]))?;
+        let stamp = Stamp::from_raw(name.try_get_u64_le().ok()?);
+        let own = TransactionId::of_new_record(Version::new(stamp, self.sender));
+        Some(*own.decision_key().bytes() == self.key)
     }
 
     fn intent(&self) -> Option<Intent<'_>> {
@@ -49,7 +53,7 @@ impl Received {
 
     fn is_own_intent(&self) -> bool {
         self.intent()
-            .is_some_and(|it| it.id.record.writer == self.sender)
+            .is_some_and(|it| it.id.creator() == self.sender)
     }
 
     /// The stored decision record with a changed decision.
@@ -173,6 +177,18 @@ impl LinkMemory {
                     .as_ref()
                     .map_or(0, |it| it.version.stamp.raw() + 1);
                 record.stamp = record.stamp.max(above);
+            }
+            Kind::Write(peer::Write {
+                record: Some(record),
+                update: true,
+                ..
+            }) if plant == PlantedBug::DecisionLostWithCoordinator
+                && received.intent().is_some()
+                && !received.is_own_intent()
+                && record.kind() != peer::record::Kind::Tree =>
+            {
+                record.set_kind(peer::record::Kind::Tombstone);
+                record.value.clear();
             }
             _ => {}
         }
