@@ -77,7 +77,7 @@ fn the_records_of_a_process_reach_all_slots() {
     for key_hash in [KeyHash::Xxh3, KeyHash::Redis] {
         let (slots, names) = (1024, ids.clone().map(TransactionId::decision_key));
         let reached = BTreeSet::from_iter(names.map(|it| it.slot(Partitioner { slots, key_hash })));
-        assert_eq!(reached.len(), slots.into(), "{key_hash:?}");
+        assert_eq!(reached.len(), usize::from(slots), "{key_hash:?}");
     }
 }
 
