@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use super::{durations::format_duration, fields::Config, machine, units::format_size};
+use super::{
+    durations::format_duration,
+    fields::{Config, OnStop},
+    machine,
+    units::format_size,
+};
 
 /// A node may use more memory than `server.cache.max_memory`. The excess is up to `max_memory / OVERHEAD_DIVISOR +
 /// OVERHEAD_BYTES`.
@@ -11,6 +16,8 @@ const OVERHEAD_BYTES: u64 = 64 << 20;
 /// Longest time between the end of a graceful shutdown and the exit of the process. The last traces are exported in
 /// this time.
 const EXIT_TIME_MAX: Duration = Duration::from_secs(5);
+/// Under load, a node copies slots at `handoff.bytes_per_second_max` divided by this number.
+const HANDOFF_SLOWDOWN: u64 = 8;
 
 /// Warnings at the start of a node. Each says which field to change. `memory_bytes` is the memory of the machine or
 /// container.
@@ -21,7 +28,7 @@ pub fn startup_warnings(config: &Config, memory_bytes: u64) -> Vec<String> {
 fn warnings(config: &Config, memory_bytes: u64, is_pod: bool) -> Vec<String> {
     [
         memory(config, memory_bytes),
-        grace(config),
+        grace(config).or_else(|| grace_for_handoff(config)),
         anonymous_clients(config),
         missing_seed(config, is_pod),
     ]
@@ -94,6 +101,23 @@ fn grace(config: &Config) -> Option<String> {
     })
 }
 
+fn grace_for_handoff(config: &Config) -> Option<String> {
+    let (grace, memory) = (config.node.stop_grace_period, config.memory_limit_bytes());
+    let rate = (config.handoff.bytes_per_second_max as u64 / HANDOFF_SLOWDOWN).max(1);
+    let needed = Duration::from_secs(memory / rate)
+        .saturating_add(config.node.drain_notice)
+        .saturating_add(EXIT_TIME_MAX);
+    (!grace.is_zero() && grace < needed && config.on_stop() == OnStop::Leave).then(|| {
+        format!(
+            "the handoff of server.cache.max_memory {} can take too long under load, because the node is killed {} after SIGTERM \
+             (node.stop_grace_period). Allow at least {}",
+            format_size(memory >> 20 << 20),
+            format_duration(grace),
+            format_duration(needed)
+        )
+    })
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -157,9 +181,26 @@ mod tests {
     }
 
     #[test]
+    fn a_grace_period_must_fit_the_memory_of_a_node_that_leaves() {
+        let with = |seconds, on_stop| {
+            warnings_of(|config| {
+                config.server.cache.max_memory = Some(768 << 20);
+                config.node.stop_grace_period = Duration::from_secs(seconds);
+                config.node.on_stop = Some(on_stop);
+            })
+            .concat()
+        };
+        assert!(with(75, OnStop::Leave).contains("max_memory 768MiB can take too long"));
+        assert_eq!([with(198, OnStop::Leave), with(75, OnStop::Stay)], ["", ""]);
+    }
+
+    #[test]
     fn a_drain_timeout_beyond_the_grace_period_is_reported_with_a_suitable_one() {
         let within = |seconds| {
-            warnings_of(|config| config.node.stop_grace_period = Duration::from_secs(seconds))
+            warnings_of(|config| {
+                config.server.cache.max_memory = Some(128 << 20);
+                config.node.stop_grace_period = Duration::from_secs(seconds);
+            })
         };
         assert_eq!(within(65), [""; 0]);
         let [warning] = &within(30)[..] else {
