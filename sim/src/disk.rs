@@ -145,7 +145,10 @@ impl Disk for SimDisk {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.files.free_bytes()
+        match self.plant {
+            Some(PlantedBug::FailedLogCounted) => u64::MAX,
+            _ => self.files.free_bytes(),
+        }
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -178,14 +181,14 @@ impl Disk for SimDisk {
 
 impl File for SimFile {
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        if self.disk.plant == Some(PlantedBug::FailedLogCounted) && self.disk.free_bytes() == 0 {
-            return Ok(());
-        }
         self.disk
             .state()
             .unsynced_since
             .get_or_insert(self.disk.world.now());
-        self.file.append(bytes)
+        match self.file.append(bytes) {
+            Err(_) if self.disk.plant == Some(PlantedBug::FailedLogCounted) => Ok(()),
+            result => result,
+        }
     }
 
     /// A node syncs all of its files in one job, and so at the same time.

@@ -186,11 +186,11 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
 /// The bugs that an incident reveals, each with the seed.
 const INCIDENT_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::ForeignRingWins, 0),
-    (PlantedBug::FailedLogCounted, 10),
-    (PlantedBug::LossesAccepted, 0),
-    (PlantedBug::ForgetUnchecked, 14),
-    (PlantedBug::HandoffIgnored, 0),
-    (PlantedBug::EvictionsCopied, 3),
+    (PlantedBug::FailedLogCounted, 2),
+    (PlantedBug::LossesAccepted, 1),
+    (PlantedBug::ForgetUnchecked, 0),
+    (PlantedBug::HandoffIgnored, 2),
+    (PlantedBug::EvictionsCopied, 5),
 ];
 
 /// The options of the run that is known to reveal a bug. They do not plant it.

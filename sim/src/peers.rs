@@ -235,7 +235,17 @@ async fn serve(duplex: Duplex, parts: Arc<PeerParts>, secret: u8, tampering: Tam
     };
     match purpose {
         LINK => serve_link(&duplex, &parts, tampering).await,
-        PUSH_PULL => respond(&duplex, body, plant, |it| api.push_pull(it)).await,
+        PUSH_PULL => {
+            let push_pull = async |request: Request<peer::PushPullRequest>| {
+                let caller = request.get_ref().affiliation.clone();
+                let mut response = api.push_pull(request).await?;
+                if plant == Some(PlantedBug::ForeignRingWins) {
+                    plant::wire::discard_if_younger(&caller, response.get_mut());
+                }
+                Ok(response)
+            };
+            respond(&duplex, body, plant, push_pull).await;
+        }
         PULL_SLOTS => respond(&duplex, body, plant, |it| api.pull_slots(it)).await,
         DELIVER => respond(&duplex, body, plant, |it| api.deliver(it)).await,
         EXCHANGE_SLOTS => {
@@ -288,7 +298,10 @@ async fn serve_link(duplex: &Duplex, parts: &PeerParts, tampering: Tampering) {
             plant => plant::wire::handle_batch(plant, parts, batch, &mut ready),
         }
         ready = parts.commit(ready).await.into_inner();
-        for replies in ready.drain(..) {
+        for mut replies in ready.drain(..) {
+            if let Some(plant) = tampering.plant {
+                replies.tamper(plant);
+            }
             if !duplex.writable().await {
                 return;
             }

@@ -10,7 +10,7 @@ use super::{OUTSIDE, deployment::Deployment, ledger::Content};
 use crate::{
     history::{Event, Invariant},
     redis_reply::Reply,
-    world::nanos,
+    world::{clock::EPOCH_MILLIS, nanos},
 };
 
 /// Number of keys. An even key and the next one have the same hash tag.
@@ -169,13 +169,25 @@ impl Deployment {
         let Some((invariant, expected)) = self.state().ledger.judge(key, found) else {
             return;
         };
-        let (node, key) = (self.node_name(index), key_name(key));
+        let (node, copies, key) = (self.node_name(index), self.copies(key), key_name(key));
         let [found, expected] = [found, &expected].map(|it| it.as_deref().unwrap_or("a miss"));
         let what = format!(
-            "{node} of {} returns {found} for {key}, instead of {expected}",
+            "{node} of {} returns {found} for {key}, instead of {expected}{copies}",
             self.name
         );
         self.record(invariant, what);
+    }
+
+    /// Describes what each store has of a key, for the report.
+    fn copies(&self, key: usize) -> String {
+        let key = Key::new(key_name(key).into());
+        let now_millis = EPOCH_MILLIS + self.site.world.now() / 1_000_000;
+        let mut text = String::new();
+        for node in self.running().into_iter().filter_map(|it| self.node(it)) {
+            let copy = node.store().peek(&key, now_millis);
+            text.push_str(&format!("\n  {}: {copy:?}", node.name()));
+        }
+        text
     }
 
     fn record(&self, invariant: Invariant, what: String) {

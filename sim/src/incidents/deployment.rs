@@ -9,6 +9,7 @@ use futures_util::{FutureExt as _, future::join_all};
 use shard_cache_membership::identity::NodeId;
 use shard_cache_node::{
     config::{Config, KeyHash},
+    frontend::Condition,
     node::{Drained, Node},
     resp::Port,
     ring::RingMember,
@@ -301,6 +302,18 @@ impl Deployment {
         self.machine(index, |it| {
             it.has_failing_disk = fault.is_some();
             it.directory.iter().for_each(|it| it.set_fault(fault));
+            it.directory.iter().for_each(|it| it.set_capacity(None));
+        });
+    }
+
+    /// Leaves this many bytes free on a disk, until [`set_disk_fault`](Self::set_disk_fault).
+    pub(super) fn limit_disk(&self, index: usize, free_bytes: u64) {
+        self.step("disk_limit", index);
+        self.machine(index, |it| {
+            it.has_failing_disk = true;
+            if let Some(disk) = &it.directory {
+                disk.set_capacity(Some(disk.bytes() + free_bytes));
+            }
         });
     }
 
@@ -352,7 +365,7 @@ impl Deployment {
         health.is_some_and(|it| it.serves && it.has_copied)
     }
 
-    /// Whether exactly the planned nodes are in the ring of each, with settled slots and complete logs.
+    /// Whether exactly the planned nodes are in the ring of each, with settled slots and complete logs, and are healthy.
     pub(super) fn is_settled(&self) -> bool {
         let planned = self.planned();
         let nodes = planned.iter().map(|it| self.node(*it));
@@ -369,7 +382,7 @@ impl Deployment {
             node.ring().is_some_and(|it| it.members() == members)
                 && node.slots().unsettled == 0
                 && (!has_logs || node.wal().is_complete())
-                && node.queries().health().serves
+                && is_healthy(node)
         })
     }
 
@@ -393,4 +406,13 @@ impl Deployment {
         }
         text
     }
+}
+
+/// Whether a node is ok, or only reports its contact with another cluster.
+fn is_healthy(node: &Node) -> bool {
+    let queries = node.queries();
+    let health = queries.health();
+    let meets_other_cluster =
+        || (queries.report().problems.iter()).any(|it| it.kind == "foreign_ring");
+    health.serves && (health.condition == Condition::Ok || meets_other_cluster())
 }

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use shard_cache_proto::cluster::NextStep;
+use shard_cache_proto::cluster::{ForgetRequest, NextStep};
 
 use super::deployment::{Deployment, Machine};
 use crate::plant::PlantedBug;
@@ -61,6 +61,7 @@ impl Deployment {
             "awaits_acceptance" => self.select(|it| it.unmounted.is_some()),
             "forget" => self.select(|it| is_named(it) && it.is_retired),
             "accept_losses" => return self.accept_losses(asked).await,
+            "discard_ring" => return self.discard_ring(asked, step.targets.concat()).await,
             _ => return false,
         };
         if selected.is_empty() {
@@ -89,7 +90,7 @@ impl Deployment {
         for &index in indexes {
             self.step("forget", index);
         }
-        let request = shard_cache_proto::cluster::ForgetRequest {
+        let request = ForgetRequest {
             nodes: names,
             accept_losses: accepts_losses,
             ..Default::default()
@@ -102,6 +103,19 @@ impl Deployment {
             "forget refused"
         });
         is_done
+    }
+
+    /// The advice leaves the choice of the ring to the operator, who keeps the cluster's first ring.
+    async fn discard_ring(&self, at: usize, ring: String) -> bool {
+        let root = self.state().root;
+        let node = self
+            .node(at)
+            .filter(|it| it.ring().map(|it| it.root()) != root);
+        let Some(admin) = node.map(|it| it.admin()) else {
+            return false;
+        };
+        let discarded = async move { admin.discard_ring(&ring).await.is_ok() };
+        self.request(at, COMMAND_TIMEOUT, discarded).await == Some(true)
     }
 
     async fn accept_losses(&self, at: usize) -> bool {

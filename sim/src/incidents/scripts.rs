@@ -131,15 +131,15 @@ async fn fill_disks(cluster: &Deployment) -> Result<(), String> {
     } else {
         1 + site.below(all.len())
     };
-    let faults = [
-        DiskFault::Full,
-        DiskFault::Full,
-        DiskFault::ReadOnly,
-        DiskFault::FailingSync,
-    ];
-    let fault = faults[site.below(faults.len())];
+    let faults = [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync];
+    let fault = faults.get(site.below(faults.len() + 2));
+    // The disks have almost no room, or reach the node's reserve during the incident.
+    let reserve_bytes = [0, 256 << 10][site.below(2)];
     for index in cluster.choose(count) {
-        cluster.set_disk_fault(index, Some(fault));
+        match fault {
+            Some(fault) => cluster.set_disk_fault(index, Some(*fault)),
+            None => cluster.limit_disk(index, reserve_bytes + site.below(2000) as u64),
+        }
         site.pause(0..=1).await;
     }
     site.pause(3..=10).await;

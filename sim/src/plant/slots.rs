@@ -24,6 +24,11 @@ pub(crate) fn tamper(
                 reply.former_boots.clear();
             }
         }
+        PlantedBug::HandoffIgnored => {
+            for reply in &mut response.replies {
+                (reply.top, reply.complete) = (0, 0);
+            }
+        }
         PlantedBug::SuccessorIsFull => {
             for reply in &mut response.replies {
                 reply.full |= !reply.former_boots.is_empty();

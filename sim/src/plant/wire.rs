@@ -7,6 +7,7 @@ use shard_cache_node::{
     key::{Key, Slot},
     patch::Patch,
     peer::PeerParts,
+    ring::affiliation::{Affiliation, Cause},
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Body, Record, Remnants},
     transport::{records, wire},
@@ -301,6 +302,29 @@ impl Tamper for peer::PushPullRequest {
 impl Tamper for peer::PushPullResponse {
     fn tamper(&mut self, plant: PlantedBug) {
         self.recovery.iter_mut().for_each(|it| it.tamper(plant));
+    }
+}
+
+/// Implements the bug `ForeignRingWins`. If the caller of a push-pull has a younger ring, changes the response to claim
+/// that an operator has discarded that ring. `caller` is the affiliation in the request.
+pub(crate) fn discard_if_younger(
+    caller: &[u8],
+    response: &mut peer::PushPullResponse,
+) -> Option<()> {
+    let theirs = Affiliation::decode(caller)?.ring?;
+    let mut own = Affiliation::decode(&response.affiliation)?;
+    if own.ring? < theirs {
+        own.given_up = Some((theirs, Cause::Discarded));
+        response.affiliation = own.encode().into();
+    }
+    Some(())
+}
+
+impl Tamper for peer::ReplyBatch {
+    fn tamper(&mut self, plant: PlantedBug) {
+        if plant == PlantedBug::EvictionsCopied {
+            self.evicts_at_entries = 0;
+        }
     }
 }
 

@@ -1,0 +1,49 @@
+//! Clusters with default settings keep their data through operating incidents. `make sim` runs hundreds of seeds.
+
+use clap::ValueEnum as _;
+use shard_cache_sim::{
+    check::Invariant,
+    cli::{
+        check::Exit,
+        judged::JudgedRun,
+        mutants::{MutantResult, try_bug},
+    },
+    incidents::Incident,
+    known_bugs,
+    options::Options,
+    plant::PlantedBug,
+    run,
+};
+
+/// Each bug's known run must also pass without the bug.
+#[test]
+fn incidents_lose_data_only_with_a_planted_bug() {
+    let plants = PlantedBug::value_variants().iter().copied();
+    for plant in plants.filter(|it| it.incident().is_some()) {
+        let result = try_bug(&known_bugs::options(plant).expect("a known run"), plant);
+        assert!(
+            matches!(result, MutantResult::Caught(_)),
+            "{plant}: {result:?}"
+        );
+    }
+}
+
+#[test]
+fn a_lost_replica_set_takes_keys_of_another_only_with_a_planted_bug() {
+    let mut options = Options::with_incident(0, &[Incident::ReplicaSetLost]);
+    let judged = JudgedRun::run(options.clone(), false);
+    assert!(judged.exit() == Exit::Kept, "{judged}");
+    options.plant = Some(PlantedBug::DecisionLostWithCoordinator);
+    let violated = JudgedRun::run(options, false).report.violated;
+    assert!(violated.contains_key(&Invariant::Durability));
+}
+
+#[test]
+fn the_advice_after_lost_machines_keeps_the_other_keys() {
+    let options = Options::with_incident(16, &[Incident::MachinesLost]);
+    let second = run::run(&options, false);
+    let judged = JudgedRun::run(options, false);
+    assert!(judged.exit() == Exit::Kept, "{judged}");
+    assert!(judged.outcome.paths.contains_key("advice that loses data"));
+    assert_eq!(judged.outcome.trace, second.trace);
+}
