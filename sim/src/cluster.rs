@@ -2,6 +2,7 @@
 
 mod notes;
 mod restarts;
+mod rings;
 
 use std::{
     collections::BTreeMap,
@@ -419,7 +420,7 @@ impl Cluster {
     }
 
     /// Polls a condition until it returns `None`. `Some` contains the reason to keep waiting. After `timeout`, returns
-    /// the last reason as an error.
+    /// the last reason as an error. Meanwhile, an operator decides between rings that refuse each other.
     pub async fn await_none(
         &self,
         timeout: Duration,
@@ -434,6 +435,7 @@ impl Cluster {
             if world.now() >= give_up {
                 return Err(reason);
             }
+            self.discard_younger_ring();
             world.sleep(Duration::from_millis(100)).await;
         }
     }
