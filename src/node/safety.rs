@@ -30,9 +30,8 @@ pub(super) struct OwnSafety {
     /// Hash of its ring. `None` before the first ring.
     pub(super) ring_hash: Option<String>,
     pub(super) ring_members: usize,
-    /// Names of ring members that are not present, or that have a different boot id than the ring lists.
+    /// Names of ring members that are not present under the boot id that the ring lists, or to which it has no link.
     pub(super) absent: Vec<String>,
-    pub(super) hints: u64,
 }
 
 /// Returns all reasons against stopping the node. Empty if it is safe. `nodes` has the reports of all members.
@@ -64,9 +63,6 @@ pub(super) fn reasons_against(own: &OwnSafety, nodes: &[pb::NodeStatus]) -> Vec<
             None if member.liveness == "down" => {}
             None => reasons.push(format!("{node} did not report its status: {error}")),
         }
-    }
-    if own.hints > 0 {
-        reasons.push(format!("this node has {} undelivered hints", own.hints));
     }
     reasons
 }
@@ -133,6 +129,7 @@ fn reason_in_report(ring_hash: &str, node: &str, report: &pb::NodeReport) -> Opt
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::ring::{Bootstrap, Shape};
 
     const RING: &str = "00000000000000aa";
 
@@ -141,7 +138,6 @@ mod tests {
             ring_hash: Some(RING.to_owned()),
             ring_members: 3,
             absent: Vec::new(),
-            hints: 0,
         }
     }
 
@@ -189,7 +185,6 @@ mod tests {
         ];
         let own = OwnSafety {
             absent: vec!["n5".to_owned()],
-            hints: 2,
             ..own()
         };
         assert_eq!(
@@ -200,9 +195,25 @@ mod tests {
                 "n2 uses another ring",
                 "n3 is joining",
                 "n4 did not report its status: no answer",
-                "this node has 2 undelivered hints",
             ]
         );
+    }
+
+    #[test]
+    fn only_the_hints_of_stopping_nodes_are_a_reason() {
+        let nodes = ["n1", "n2"].map(|name| node(name, |report| report.hints_pending = 2));
+        let shape = Shape {
+            slots: 1,
+            replication_factor: 3,
+        };
+        let bootstrap = Bootstrap::from_bytes(&[1; Bootstrap::BYTES]).unwrap();
+        let quorums = Quorums {
+            replication_factor: 3,
+            write_quorum: 2,
+        };
+        let ring = Ring::build(shape, bootstrap, Vec::new());
+        let reasons = reasons_against_group(&["n2".to_owned()], &nodes, &ring, quorums);
+        assert_eq!(reasons, ["n2 has 2 undelivered hints"]);
     }
 
     #[test]

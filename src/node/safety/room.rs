@@ -69,7 +69,7 @@ pub(super) fn reasons_against(
     lacks.flatten().collect()
 }
 
-/// The amounts that each node takes over. A slot counts with the largest estimate of its present owners.
+/// The amounts that each node takes over. A slot counts with the largest estimate of its present and next owners.
 fn gains(
     stopping: &BTreeSet<NodeId>,
     holders: &BTreeMap<NodeId, Holder<'_>>,
@@ -81,16 +81,17 @@ fn gains(
     let slots = ring.shape().slots;
     let mut gains = BTreeMap::<NodeId, [f64; 2]>::new();
     for slot in (0..slots).map(Slot) {
-        let owners = ring.owners(slot);
+        let (owners, next_owners) = (ring.owners(slot), next.owners(slot));
         let size = |index: usize| {
-            let known = owners.iter().filter_map(|it| holders.get(&it.node_id));
+            let all = owners.iter().chain(next_owners.iter());
+            let known = all.filter_map(|it| holders.get(&it.node_id));
             let sizes = known.map(|it| {
                 let owned = it.report.owned_ratio * f64::from(slots);
                 it.amounts()[index] as f64 / owned.max(1.0)
             });
             sizes.fold(0.0, f64::max)
         };
-        for owner in next.owners(slot).iter() {
+        for owner in next_owners.iter() {
             if owners.position(owner.node_id).is_none() {
                 let gained = gains.entry(owner.node_id).or_default();
                 *gained = [gained[0] + size(0), gained[1] + size(1)];
