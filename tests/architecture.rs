@@ -73,7 +73,7 @@ security: clock config pacer
 # replication
 wal:
 staging: wal
-replica: staging
+replica: staging wal
 backlog:
 cluster_map: backlog
 transport: replica staging wal

@@ -80,7 +80,8 @@ pub enum ClientError {
     Unavailable {
         /// The cause, for programs: `no_quorum`, `overloaded`, `joining`, `draining` or `clock`. Atomic updates can
         /// also fail with `old_member`, `queue_full`, `promises_full`, `contended` or `late`, and they and deletes with
-        /// `tombstones_full`. `unprocessed` means that the connection was closed before the node processed the request.
+        /// `tombstones_full`. All writes can fail with `log_failed`.
+        /// `unprocessed` means that the connection was closed before the node processed the request.
         /// `docs/api.md` explains the reasons that nodes give.
         reason: String,
         /// The node's message.

@@ -649,7 +649,7 @@ tests:
               instance: "n1:8081"
             exp_annotations:
               summary: "n1:8081 cannot write its log"
-              description: The node continues in memory. After a restart, it would be empty.
+              description: The node counts towards no write quorum until its disk works again.
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistencefailed
   # PersistenceUnsynced
   - interval: 1m

@@ -12,7 +12,9 @@ use super::{
     output::{self, Format, OutputArguments},
 };
 use crate::{
+    removal::{self, Removed},
     ring::RingMember,
+    telemetry::{Metrics, RemovalReason},
     wal::{self, Directory, DirectoryError, Ending, Loaded, ReadError, Tail},
 };
 
@@ -103,12 +105,22 @@ pub(super) fn run(command: &DataCommand) -> Result<Exit, Failure> {
             ..
         } => aside::discard(directory, *number)?,
         DataCommand::Discard { directory, .. } => {
-            let discarded = wal::discard(&open(directory)?.locked().map_err(failure)?);
+            let locked = open(directory)?.locked().map_err(failure)?;
+            let discarded = remove_log(|| wal::discard(&locked));
             discarded.map_err(|error| Failure::system("cannot delete the log", &error))?;
             output::write_line(&format!("deleted the log in {}", directory.display()))?;
         }
     }
     Ok(Exit::Ok)
+}
+
+fn remove_log<T>(action: impl FnOnce() -> T) -> T {
+    removal::remove(
+        &Metrics::new(),
+        Removed::Log,
+        RemovalReason::Operator,
+        action,
+    )
 }
 
 /// `None` if the directory has no log.

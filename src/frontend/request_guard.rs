@@ -125,6 +125,7 @@ impl RequestGuard {
             recorder.end(&rejected);
             return rejected;
         }
+        let epoch = self.wal.epoch();
         let work = within_span(recorder.span.as_deref(), work);
         let (mut outcome, needed) = logged::run(&self.wal, op, work).await;
         if !self.wal.is_written(needed) {
@@ -135,6 +136,15 @@ impl RequestGuard {
             && let Err(timeout) = Box::pin(self.await_disk(op, needed)).await
         {
             outcome = Err(timeout.into());
+        }
+        match &mut outcome {
+            Ok(done) => {
+                if let Err(error) = self.check_logged(op, epoch, done) {
+                    outcome = Err(error.into());
+                }
+            }
+            Err(ApiError::Request(error)) => self.name_failed_logs(op, error),
+            Err(_) => {}
         }
         recorder.end(&outcome);
         outcome

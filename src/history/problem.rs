@@ -3,13 +3,15 @@
 //! A problem makes the node `degraded`, so `cluster health` and `node safe-to-stop` fail. It also appears in the summary,
 //! and its beginning and end are events. To add one, add a variant here and detect it in `src/node/status/problems.rs`.
 
+use std::net::SocketAddr;
+
 use shard_cache_proto::cluster as pb;
 
 use super::advice::lossy_step;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub enum Problem {
-    /// The node has given its log up, and has not written a complete one since.
+    /// The log of the node fails or lacks room.
     LogFailed { cause: String },
     /// Changes have waited this long for a sync.
     DiskStalled { seconds: u64 },
@@ -19,6 +21,12 @@ pub enum Problem {
     AwaitsLog { slots: usize },
     /// The node is the first owner of this many lost slots, which wait for `cluster accept-losses`.
     AwaitsAcceptance { slots: usize },
+    /// The node has the ring with the id `own`, and refuses the node of another ring at `address`.
+    ForeignRing {
+        own: String,
+        other: String,
+        address: SocketAddr,
+    },
     /// The entries that the node may not evict exceed the limit in this field of `server.cache`.
     OverLimit {
         field: &'static str,
@@ -36,8 +44,8 @@ impl Problem {
             Self::LogFailed { cause } => (
                 "log_failed",
                 format!("cannot write its log ({cause})"),
-                "a node without a log restarts empty",
-                "fix the disk, and don't restart several nodes at once",
+                "a node without a working log counts towards no write quorum",
+                "add space or repair the disk, and keep the log",
             ),
             Self::DiskStalled { seconds } => (
                 "disk_stalled",
@@ -56,6 +64,18 @@ impl Problem {
                 format!("has {slots} lost slots that wait for an operator"),
                 "slots whose owners have lost their data are unavailable",
                 "bring back the owners that still have the data: reconnect them, or mount their volumes and restart them",
+            ),
+            Self::ForeignRing {
+                own,
+                other,
+                address,
+            } => (
+                "foreign_ring",
+                format!(
+                    "has the ring {own}, and refuses a node of another ring ({other}) at {address}"
+                ),
+                "the two rings have different keys",
+                "remove any address of another cluster from the seeds of both clusters",
             ),
             Self::OverLimit { field, used, limit } => (
                 Self::OVER_LIMIT,
@@ -84,6 +104,13 @@ impl Problem {
             Self::AwaitsLog { .. } | Self::AwaitsAcceptance { .. } => {
                 let text = "as a last resort, delete the keys of the unavailable slots with `shard-cache cluster accept-losses`";
                 Some(lossy_step("accept_losses", &[], text.to_owned()))
+            }
+            Self::ForeignRing { own, .. } => {
+                let text = format!(
+                    "only if both rings belong to one cluster, delete all keys of this ring with `shard-cache cluster \
+                     discard-ring {own}`, or those of the other ring on one of its nodes"
+                );
+                Some(lossy_step("discard_ring", &[own], text))
             }
             Self::LogFailed { .. }
             | Self::DiskStalled { .. }

@@ -16,7 +16,7 @@ use crate::{
     survey::SurveyKind,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
     version::Stamp,
-    wal::Logged,
+    wal::{LogEpoch, LogFailed, Logged},
 };
 
 /// Most bytes of keys and values in one page of a slot copy. A page is the response to one request for the records of
@@ -25,7 +25,19 @@ const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
 
 type Reply<T> = Result<Logged<T>, Status>;
 
+fn unavailable(error: LogFailed) -> Status {
+    Status::unavailable(error.to_string())
+}
+
 impl PeerParts {
+    /// Checks that the log has the changes that this node has made since `epoch`. Call this after the write.
+    fn check_logged(&self, epoch: LogEpoch) -> Result<(), Status> {
+        match self.wal.has_failed_since(epoch) {
+            true => Err(unavailable(LogFailed)),
+            false => Ok(()),
+        }
+    }
+
     pub(super) async fn operate(&self, request: peer::Batch) -> Reply<peer::ReplyBatch> {
         let mut ready = VecDeque::new();
         self.handle_batch(request, &mut ready);
@@ -71,6 +83,7 @@ impl PeerParts {
             },
             commands: request.orders,
             recovery: request.recovery,
+            affiliation: request.affiliation,
         };
         let own = self
             .queries
@@ -82,6 +95,7 @@ impl PeerParts {
             ring: own.ring,
             orders: own.commands,
             recovery: own.recovery,
+            affiliation: own.affiliation,
             clock: self.present_clock(),
         }))
     }
@@ -155,7 +169,7 @@ impl PeerParts {
         let (own, replies) = self.cpu_share.run(is_awaited, reply).await;
         let replies = self.wal.write(replies);
         let asked = questions.iter().map(|it| it.slot).collect();
-        self.wal.sync_slots(&asked).await;
+        self.wal.sync_slots(&asked).await.map_err(unavailable)?;
         let clocks = (self.present_clock(), self.replica.seal());
         Ok(replies.map(|replies| slots::encode_replies(own, clocks, &replies)))
     }
@@ -207,11 +221,13 @@ impl PeerParts {
         self.observe(request.clock);
         let survey = surveys::decode(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let epoch = self.wal.epoch();
         let result = self.replica.survey(&survey, self.clock.now());
         let result = self.wal.write(result);
         if matches!(survey.subject, SurveyKind::Flush(_)) {
-            self.wal.sync().await;
+            self.wal.try_sync().await.map_err(unavailable)?;
         }
+        self.check_logged(epoch)?;
         Ok(result.map(|result| peer::SurveyResponse {
             sender: self.queries.boot(),
             ..surveys::encode_result(result)
@@ -226,6 +242,8 @@ impl PeerParts {
         self.observe(request.clock);
         let records = records::decode(&request.records)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
+        let epoch = self.wal.epoch();
+        self.wal.check_writable().map_err(unavailable)?;
         let root_of = |_slot| Some(request.root);
         let merged = self.replica.merge(root_of, records, self.clock.now());
         self.metrics
@@ -240,6 +258,7 @@ impl PeerParts {
             .filter_map(|place| u32::try_from(place).ok())
             .collect();
         let refused = self.wal.commit(refused).await;
+        self.check_logged(epoch)?;
         Ok(refused.map(|refused| peer::DeliverResponse {
             sender: self.queries.boot(),
             clock: self.present_clock(),

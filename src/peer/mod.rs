@@ -40,7 +40,7 @@ use crate::{
     telemetry::{Direction, LogLimiter, Metrics, PeerRefusal},
     transport::{MESSAGE_BYTES_MAX, PushPull, wire},
     version::{HybridClock, Stamp},
-    wal::{Logged, Wal},
+    wal::{LogEpoch, Logged, Wal},
     workers::{IoThreads, PollOnWake},
 };
 
@@ -51,6 +51,7 @@ const REPLY_BYTES_MAX: usize = 1024 * 1024;
 /// Interval of keepalive pings. A connection that does not answer one within the same time is closed.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 
+/// Until a batch is sent, its field `durable_mark` has the [`LogEpoch`] in which its operations were executed.
 type ReplyBatches = VecDeque<peer::ReplyBatch>;
 
 /// Peer requests that need more than the stored records, such as queries about membership. The node implements them.
@@ -154,10 +155,20 @@ impl PeerParts {
         self.with_durable_mark(self.wal.commit(ready).await)
     }
 
+    /// Completes replies after the write of the log. If the log has failed meanwhile, they report an unknown outcome.
     fn with_durable_mark(&self, logged: Logged<ReplyBatches>) -> Logged<ReplyBatches> {
         logged.map(|mut batches| {
             for replies in &mut batches {
+                if self.wal.has_failed_since(LogEpoch(replies.durable_mark)) {
+                    for reply in &mut replies.replies {
+                        *reply = wire::encode_reply(
+                            reply.token,
+                            OperationReply::Failed(Failure::Broken),
+                        );
+                    }
+                }
                 replies.durable_mark = self.wal.durable_mark();
+                replies.log_failed = self.wal.has_failure();
             }
             batches
         })
@@ -177,7 +188,7 @@ impl PeerParts {
     }
 
     fn execute_batch(&self, batch: wire::Batch, now: Now, ready: &mut ReplyBatches) {
-        let trusted = self.observe(batch.clock);
+        let (trusted, epoch) = (self.observe(batch.clock), self.wal.epoch());
         self.metrics.link_batches.get(Direction::Received).inc();
         let requests = batch.operations.iter();
         let requests = requests.map(|(_, it)| it.as_ref().map_or(1, |it| it.kind.requests()));
@@ -206,12 +217,12 @@ impl PeerParts {
             reply_bytes += wire::payload_bytes(&reply);
             replies.push(reply);
             if reply_bytes > REPLY_BYTES_MAX {
-                ready.push_back(self.reply_batch(std::mem::take(&mut replies)));
+                ready.push_back(self.reply_batch(std::mem::take(&mut replies), epoch));
                 reply_bytes = 0;
             }
         }
         if asks_for_clock || !replies.is_empty() {
-            ready.push_back(self.reply_batch(replies));
+            ready.push_back(self.reply_batch(replies, epoch));
         }
     }
 
@@ -260,7 +271,7 @@ impl PeerParts {
         }
     }
 
-    fn reply_batch(&self, replies: Vec<peer::Reply>) -> peer::ReplyBatch {
+    fn reply_batch(&self, replies: Vec<peer::Reply>, epoch: LogEpoch) -> peer::ReplyBatch {
         self.metrics.link_batches.get(Direction::Sent).inc();
         let wall_millis = self.clock.wall_millis();
         peer::ReplyBatch {
@@ -268,7 +279,9 @@ impl PeerParts {
             clock: self.hybrid.now(wall_millis).raw(),
             replies,
             wall_millis,
-            durable_mark: 0,
+            durable_mark: epoch.0,
+            log_failed: false,
+            evicts_at_entries: self.replica.evicts_at_entries(),
             hint_targets: self.coordinator.hint_targets(),
             round_trip_micros: self
                 .coordinator

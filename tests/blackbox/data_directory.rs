@@ -314,18 +314,42 @@ async fn a_node_with_a_copy_of_a_running_nodes_directory_exits() {
 }
 
 #[tokio::test]
-async fn a_node_serves_from_memory_if_its_directory_fails() {
+async fn a_node_refuses_writes_and_serves_reads_until_its_directory_works_again() {
     let scratch = Scratch::new();
     let mut cluster = scratch.cluster(&["n1"]).await;
-    fs::remove_dir_all(scratch.of("n1")).expect("a directory");
+    fs::rename(scratch.of("n1"), scratch.of("moved")).expect("a directory");
     // These values need a new segment.
-    let large = "v".repeat(40_000);
-    set(&cluster[0], KEYS, &large).await;
+    let (large, mut stored) = ("v".repeat(40_000), KEYS.end..KEYS.end);
+    let mut redis = Connection::to(&cluster[0]).await;
+    let (client, options) = (cluster[0].client().await, CallOptions::default());
+    let write = async |key: usize| {
+        let value = Value::Text(large.clone());
+        client
+            .set(&format!("key {key}"), value, Ttl::Never, &options)
+            .await
+    };
+    while write(stored.end).await.is_ok() {
+        stored.end += 1;
+        assert!(stored.len() < 1000, "the log does not fail");
+    }
     until_metric(&cluster[0], "failed", &[]).await;
-    assert_values(&cluster[0], KEYS, Some(&large)).await;
+    let refused = write(0).await.expect_err("a refusal").to_string();
+    assert!(refused.contains("log_failed"), "{refused}");
+    for command in ["SET a b", "INCR a", "DEL a", "MSET a b c d", "FLUSHALL"] {
+        let refused = redis.text(command).await;
+        assert!(
+            refused.contains("log_failed, not applied"),
+            "{command}: {refused}"
+        );
+    }
+    assert_values(&cluster[0], KEYS, Some("old")).await;
+
+    fs::rename(scratch.of("moved"), scratch.of("n1")).expect("a directory");
+    set(&cluster[0], KEYS, "new").await;
     cluster[0].kill9();
     cluster[0].restart().await;
-    assert_values(&cluster[0], KEYS, None).await;
+    assert_values(&cluster[0], KEYS, Some("new")).await;
+    assert_values(&cluster[0], stored, Some(&large)).await;
 }
 
 #[tokio::test]

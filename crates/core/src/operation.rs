@@ -406,6 +406,8 @@ pub enum Failure {
     /// A transaction holds the lease of the key, so the owner refuses other leases, updates and writes. For a read: the
     /// key has an intent.
     Leased,
+    /// The owner's write-ahead log fails or is full, so it has changed nothing. For a read: its log lacks the key's record.
+    LogFailed,
     /// The operation was not sent, so it was not applied.
     NotSent,
     /// The link broke before the owner answered. The operation may have been applied.
@@ -425,6 +427,7 @@ impl Failure {
             Self::Expired => "expired",
             Self::NoBase => "no_base",
             Self::Leased => "leased",
+            Self::LogFailed => "log_failed",
             Self::NotSent | Self::Broken => "unreachable",
         }
     }

@@ -74,6 +74,9 @@ pub enum QuorumRule {
     /// owner in the cover carries that configuration. The answers then reflect all writes acknowledged in earlier
     /// configurations.
     FullOwner,
+    /// Like `FullOwner`, in a configuration in which each write needs all owners. One full owner then has every
+    /// acknowledged write, whatever the others have evicted.
+    FullOwnerOfAllWrites,
     /// Any owners in the configuration can form a quorum, even if they may lack earlier writes.
     AnyOwner,
 }
@@ -89,7 +92,9 @@ impl QuorumRule {
             })
         };
         match self {
-            Self::FullOwner => votes.clone().any(|vote| vote.is_full || is_carried(vote)),
+            Self::FullOwner | Self::FullOwnerOfAllWrites => {
+                votes.clone().any(|vote| vote.is_full || is_carried(vote))
+            }
             Self::AnyOwner => true,
         }
     }

@@ -294,6 +294,11 @@ pub enum NotUpdated {
         "tombstones_full: an owner has reached tombstones.bytes_max, and could not drop tombstones before the deadline"
     )]
     TombstonesFull,
+    #[error(
+        "log_failed: too few owners can write to their data directories, because disks are full or failing; \
+         `shard-cache cluster health` names the nodes"
+    )]
+    LogFailed,
 }
 
 impl NotUpdated {
@@ -309,6 +314,7 @@ impl NotUpdated {
             Self::Overloaded => "overloaded",
             Self::OutOfMemory => "out_of_memory",
             Self::TombstonesFull => "tombstones_full",
+            Self::LogFailed => "log_failed",
         }
     }
 }

@@ -7,6 +7,7 @@
 //! of another root than their own. `docs/glossary.md` defines the other terms, such as
 //! full owner, ghost and promise.
 
+mod failed_log;
 mod proposals;
 mod reads;
 mod survey;
@@ -36,6 +37,7 @@ use crate::{
     trace::TraceParent,
     update::{DecodeFunction, State, ValueLimits},
     version::{DRIFT_MAX_MILLIS, HybridClock, Version},
+    wal::Wal,
 };
 
 /// Maximum size in bytes of a function's reply that an owner returns.
@@ -58,6 +60,7 @@ pub struct Replica {
     /// Passed to the functions that reads include.
     limits: ValueLimits,
     staging: Arc<Staging>,
+    wal: Wal,
 }
 
 impl Replica {
@@ -72,6 +75,7 @@ impl Replica {
             tracer: Tracer::off(),
             decode_function: |_| None,
             limits: ValueLimits::default(),
+            wal: Wal::default(),
         }
     }
 
@@ -84,6 +88,12 @@ impl Replica {
             limits,
             ..self
         }
+    }
+
+    /// Lets the replica refuse changes while this log cannot take them.
+    #[must_use]
+    pub fn with_wal(self, wal: Wal) -> Self {
+        Self { wal, ..self }
     }
 
     #[must_use]
@@ -162,7 +172,15 @@ impl Replica {
         reply
     }
 
+    #[inline]
     fn execute(&self, operation: &Operation, now: Now) -> OperationReply {
+        match self.wal.check_writable() {
+            Ok(()) => self.apply(operation, now),
+            Err(_) => self.execute_without_log(operation, now),
+        }
+    }
+
+    fn apply(&self, operation: &Operation, now: Now) -> OperationReply {
         let wall_millis = now.wall_millis;
         if operation.deadline <= now.monotonic {
             return OperationReply::Failed(Failure::Expired);
@@ -674,6 +692,18 @@ impl Replica {
     #[must_use]
     pub fn has_same_values(&self, slot: Slot, theirs: ValuesDigest) -> bool {
         self.store.values_digest(slot).agrees_with(theirs)
+    }
+
+    /// The number of this node's entries if it evicts, or has evicted. Otherwise 0.
+    #[must_use]
+    pub fn evicts_at_entries(&self) -> u64 {
+        let stats = self.store.stats();
+        match stats.evictions_capacity + stats.evictions_memory > 0
+            || self.store.is_about_to_evict()
+        {
+            true => stats.entries.max(1) as u64,
+            false => 0,
+        }
     }
 
     /// The version up to which this node acknowledges no more writes.

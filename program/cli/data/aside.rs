@@ -84,7 +84,8 @@ pub(super) fn restore(path: &Path, number: Option<u32>) -> Result<(), Failure> {
 }
 
 pub(super) fn discard(path: &Path, number: u32) -> Result<(), Failure> {
-    let deleted = find(path, Some(number))?.delete(&open(path)?);
+    let (log, directory) = (find(path, Some(number))?, open(path)?);
+    let deleted = super::remove_log(|| log.delete(&directory));
     deleted.map_err(|error| unusable(path, error))?;
     output::write_line(&format!("deleted log {number} in {}", path.display()))
 }

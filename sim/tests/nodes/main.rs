@@ -4,6 +4,7 @@
 mod clocks;
 mod configurations;
 mod durable_marks;
+mod failed_logs;
 mod local_reads;
 mod own_copies;
 mod queues;
@@ -13,6 +14,7 @@ mod restarts;
 mod round_trips;
 mod sequencer;
 mod strangers;
+mod unequal_memory;
 
 use std::{sync::Arc, time::Duration};
 

@@ -9,12 +9,13 @@ use bytes::Bytes;
 use shard_cache_node::{
     config::Config,
     key::Key,
-    node::Node,
+    node::{Drained, Node},
     resp::{InProcessClient, Port},
 };
 use shard_cache_sim::{
+    disk::SimDisk,
     node,
-    world::{HostId, World, network::Path},
+    world::{HostId, HostState, World, network::Path},
 };
 
 use super::run_for;
@@ -22,7 +23,11 @@ use super::run_for;
 pub(crate) struct RedisCluster {
     pub(crate) world: World,
     pub(crate) nodes: Vec<Arc<Node>>,
+    /// Empty unless the nodes have data directories.
+    pub(crate) disks: Vec<SimDisk>,
     ports: Vec<Arc<Port>>,
+    configs: Vec<Config>,
+    starts: u64,
 }
 
 pub(crate) fn path(round_trip: Duration) -> Path {
@@ -57,32 +62,89 @@ impl RedisCluster {
         round_trip: Duration,
         configure: impl Fn(u16, &mut Config),
     ) -> Self {
+        Self::launch(size, round_trip, false, &configure)
+    }
+
+    /// Nodes with data directories.
+    pub(crate) fn with_disks(size: u16, configure: impl Fn(u16, &mut Config)) -> Self {
+        Self::launch(size, Duration::from_millis(2), true, &configure)
+    }
+
+    fn launch(
+        size: u16,
+        round_trip: Duration,
+        has_disks: bool,
+        configure: &dyn Fn(u16, &mut Config),
+    ) -> Self {
         let world = World::new(1);
         (0..size).for_each(|index| _ = world.add_host(node::address(index)));
         world.network(|it| it.set_all(path(round_trip)));
-        let nodes = Vec::from_iter((0..size).map(|index| {
+        let disk = |index| SimDisk::new(world.clone(), HostId(index), 1, None);
+        let configs = (0..size).map(|index| {
             let mut config = super::config(index, size.into());
             configure(index, &mut config);
-            let options = node::NodeOptions {
-                secret: node::SECRET,
-                ..node::NodeOptions::default()
-            };
-            node::start(
-                &world,
-                HostId(index),
-                &config,
-                100 + u64::from(index),
-                options,
-            )
-            .unwrap()
-        }));
-        let ports = nodes.iter().map(|it| Port::new(it.guard(), 0)).collect();
-        run_for(&world, Duration::from_secs(30));
-        Self {
+            config
+        });
+        let mut cluster = Self {
+            disks: (0..size).filter(|_| has_disks).map(disk).collect(),
+            configs: configs.collect(),
             world,
-            nodes,
-            ports,
-        }
+            nodes: Vec::new(),
+            ports: Vec::new(),
+            starts: 0,
+        };
+        (0..size).for_each(|index| cluster.start(index));
+        run_for(&cluster.world, Duration::from_secs(30));
+        cluster
+    }
+
+    /// Starts a node that is not running. All nodes with lower numbers must run.
+    fn start(&mut self, index: u16) {
+        let place = usize::from(index);
+        let options = node::NodeOptions {
+            secret: node::SECRET,
+            disk: self.disks.get(place).cloned(),
+            ..node::NodeOptions::default()
+        };
+        let started = node::start(
+            &self.world,
+            HostId(index),
+            &self.configs[place],
+            100 + self.starts,
+            options,
+        );
+        self.starts += 1;
+        self.nodes.insert(place, started.unwrap());
+        self.ports
+            .insert(place, Port::new(self.nodes[place].guard(), 0));
+    }
+
+    /// Kills all nodes, and starts them again.
+    pub(crate) fn restart_all(&mut self) {
+        let indexes = 0..u16::try_from(self.nodes.len()).unwrap();
+        (indexes.clone()).for_each(|it| self.world.crash(HostId(it), HostState::Ended));
+        (self.nodes, self.ports) = Default::default();
+        indexes.for_each(|it| self.start(it));
+        run_for(&self.world, Duration::from_secs(30));
+    }
+
+    /// Shuts a node down gracefully, and starts it again after `offline`.
+    pub(crate) fn restart_gracefully(&mut self, index: u16, offline: Duration) {
+        self.ports.remove(index.into());
+        let node = Arc::into_inner(self.nodes.remove(index.into())).unwrap();
+        let (sender, drained) = mpsc::channel();
+        (self.world).spawn(HostId(index), async move {
+            drop(sender.send(node.drain().await))
+        });
+        let drained = (0..10_000).find_map(|_| {
+            run_for(&self.world, Duration::from_millis(10));
+            drained.try_recv().ok()
+        });
+        assert_eq!(drained, Some(Drained::Clean));
+        self.world.crash(HostId(index), HostState::Ended);
+        run_for(&self.world, offline);
+        self.start(index);
+        run_for(&self.world, Duration::from_secs(30));
     }
 
     /// Names of keys that the first node owns together with the same peers, or does not own.

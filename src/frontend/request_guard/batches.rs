@@ -50,6 +50,7 @@ impl RequestGuard {
             return vec![None; keys.len()];
         };
         let mut recorder = Recorder::begin(self, (api, op), arrived, keys.len() as u64, None);
+        let epoch = self.wal.epoch();
         let reads = pin!(self.coordinator.read_batch(op, keys, options));
         let (mut results, needed) = logged::run(&self.wal, op, reads).await;
         if !self.wal.is_written(needed) {
@@ -63,6 +64,7 @@ impl RequestGuard {
                 .flatten()
                 .for_each(|it| *it = Err(timeout.clone()));
         }
+        self.check_all_logged(op, epoch, results.iter_mut().flatten());
         recorder.code = Code::Ok;
         for result in &results {
             match result {
@@ -106,6 +108,7 @@ impl RequestGuard {
             keys.len() as u64,
             None,
         );
+        let epoch = self.wal.epoch();
         let updates = pin!(self.coordinator.update_batch(keys, updates, options));
         let (mut results, needed) = logged::run(&self.wal, Op::Update, updates).await;
         if !self.wal.is_written(needed) {
@@ -119,6 +122,7 @@ impl RequestGuard {
                 .filter(|it| it.is_ok())
                 .for_each(|it| *it = Err(timeout.clone()));
         }
+        self.check_all_logged(Op::Update, epoch, results.iter_mut());
         recorder.code = Code::Ok;
         let results = results.into_iter().map(|it| {
             it.map_err(ApiError::from)
@@ -127,8 +131,7 @@ impl RequestGuard {
         Some(results.collect())
     }
 
-    /// Executes a batch. Returns the results in the order of `sets`. The caller must write the write-ahead log before it
-    /// sends them.
+    /// Executes a batch. Returns the results in the order of `sets`.
     ///
     /// `None` if the node cannot admit them as a group. The caller must then execute each Set separately.
     pub(crate) async fn set_batch(
@@ -141,7 +144,13 @@ impl RequestGuard {
         let _permit = self.admit_batch(api, sets.len(), &mut options).await?;
         let count = sets.len() as u64;
         let mut recorder = Recorder::begin(self, (api, Op::Set), arrived, count, None);
-        let results = self.coordinator.set_batch(sets, options).await;
+        let epoch = self.wal.epoch();
+        let batch = pin!(self.coordinator.set_batch(sets, options));
+        let (mut results, needed) = logged::run(&self.wal, Op::Set, batch).await;
+        if !self.wal.is_written(needed) {
+            self.write_log().await;
+        }
+        self.check_all_logged(Op::Set, epoch, results.iter_mut());
         recorder.code = Code::Ok;
         let results = results.into_iter().map(|result| {
             let result = result.map_err(ApiError::from);

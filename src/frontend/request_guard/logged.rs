@@ -3,7 +3,13 @@
 use std::{future::poll_fn, pin::Pin, task::Poll};
 
 use super::RequestGuard;
-use crate::{coordinator::RequestError, telemetry::Op, wal::Wal, workers::yield_to_ready_tasks};
+use crate::{
+    coordinator::{CommandResult, RequestError, Unavailable},
+    telemetry::Op,
+    update::NotUpdated,
+    wal::{LogEpoch, Wal},
+    workers::yield_to_ready_tasks,
+};
 
 /// Runs a request. Also returns the appended bytes of the log on which its reply depends.
 ///
@@ -36,6 +42,61 @@ impl RequestGuard {
         self.wal.write(()).into_inner();
     }
 
+    /// Fails if the result of a request that began in `epoch` may rely on a change that this node could not log. Call this
+    /// after the write.
+    #[inline]
+    pub(super) fn check_logged(
+        &self,
+        op: Op,
+        epoch: LogEpoch,
+        done: &CommandResult,
+    ) -> Result<(), RequestError> {
+        match self.wal.has_failed_since(epoch) {
+            true if op.is_write() => Err(RequestError::Unknown {
+                stored: 0,
+                needed: 1,
+            }),
+            true if done.version.is_some_and(|it| self.wal.lacks(it)) => {
+                Err(RequestError::NoQuorum {
+                    answered: 0,
+                    needed: 1,
+                })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Applies [`Self::check_logged`] to the results of a batch.
+    #[inline]
+    pub(super) fn check_all_logged<'a>(
+        &self,
+        op: Op,
+        epoch: LogEpoch,
+        results: impl Iterator<Item = &'a mut Result<CommandResult, RequestError>>,
+    ) {
+        if self.wal.has_failed_since(epoch) {
+            for result in results {
+                if let Ok(Err(error)) = result.as_ref().map(|it| self.check_logged(op, epoch, it)) {
+                    *result = Err(error);
+                }
+            }
+        }
+    }
+
+    /// Names the cause if a write has found no quorum while logs fail. The coordinator may have learnt of them only from the
+    /// refusals.
+    pub(super) fn name_failed_logs(&self, op: Op, error: &mut RequestError) {
+        if op.is_write()
+            && matches!(
+                error,
+                RequestError::Unavailable(Unavailable::NoQuorum { .. })
+            )
+            && self.coordinator.has_failed_logs()
+        {
+            *error = Unavailable::from(NotUpdated::LogFailed).into();
+        }
+    }
+
     /// If syncs are late or the log is near its limit, waits for the disk. Fails after the request timeout.
     /// With `sync: batch`, returns at once.
     pub(crate) async fn await_late_disk(&self) -> Result<(), RequestError> {
@@ -44,7 +105,7 @@ impl RequestGuard {
         }
         tokio::select! {
             biased;
-            () = self.wal.sync() => Ok(()),
+            _ = self.wal.try_sync() => Ok(()),
             () = self.clock.sleep(self.limits.request_timeout) => Err(RequestError::ReadTimeout {
                 answered: 0,
                 needed: 1,
@@ -53,7 +114,7 @@ impl RequestGuard {
     }
 
     /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
-    /// timeout.
+    /// timeout. Also returns if the log fails, which [`Self::check_logged`] reports.
     pub(super) async fn await_disk(&self, op: Op, needed: u64) -> Result<(), RequestError> {
         let timeout = match op.is_write() {
             true => RequestError::WriteTimeout {
@@ -68,7 +129,7 @@ impl RequestGuard {
         };
         tokio::select! {
             biased;
-            () = self.wal.sync_to(needed) => Ok(()),
+            _ = self.wal.sync_to(needed) => Ok(()),
             () = async { self.clock.sleep(self.limits.request_timeout).await } => Err(timeout),
         }
     }

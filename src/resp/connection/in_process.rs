@@ -8,6 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::{local_reads, path::Batch, queue::update_of, session::Session};
+use crate::resp::execute::requests::unlogged;
 use crate::{
     clock::Monotonic,
     resp::{
@@ -140,7 +141,16 @@ impl InProcessClient {
         if self.session.is_watching() {
             return None;
         }
+        let (wal, epoch) = (&route.guard.wal, route.guard.wal.epoch());
         let mut requests = (route.guard).begin_single_owner(Api::Resp, now, &*first_key(step)?)?;
+        let logged = |reply| {
+            let reply = wal.write(reply).into_inner();
+            if wal.has_failed_since(epoch) {
+                unlogged()
+            } else {
+                reply
+            }
+        };
         if let Some((key, call, caller)) = step.change() {
             let mut replies = Vec::new();
             change(
@@ -150,12 +160,12 @@ impl InProcessClient {
                 &std::iter::once(call),
                 &mut replies,
             )?;
-            return replies.pop();
+            return replies.pop().map(logged);
         }
         let mut buffer = BytesMut::new();
         match write_reply(&mut requests, route, (step, protocol), &mut buffer) {
-            Some(()) => Some(Reply::Encoded(buffer.freeze())),
-            None => execute(&mut requests, route, step),
+            Some(()) => Some(logged(Reply::Encoded(buffer.freeze()))),
+            None => execute(&mut requests, route, step).map(logged),
         }
     }
 }

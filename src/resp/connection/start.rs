@@ -148,9 +148,11 @@ impl Connection {
     fn execute_as_single_owner(&mut self) -> Option<Event> {
         let first = &first_key(&self.pending.front()?.step)?;
         let route = Arc::clone(&self.route);
+        let epoch = route.guard.wal.epoch();
         let mut requests = route
             .guard
             .begin_single_owner(Api::Resp, self.arrived, first)?;
+        self.transfer.unlogged_since.get_or_insert(epoch);
         let mut replies = Vec::new();
         while !self.out.is_full() {
             let changed = changes_of_one_key(&self.pending).map(|(key, caller, calls)| {

@@ -23,7 +23,13 @@ use super::{
     outbox::Outbox,
     unread::{ConnectionBudget, LimitReached},
 };
-use crate::{clock::BoxFuture, frontend::transit::Overdraft, telemetry::ConnectionEnd};
+use crate::{
+    clock::BoxFuture,
+    frontend::transit::Overdraft,
+    resp::execute::requests::unlogged,
+    telemetry::ConnectionEnd,
+    wal::{LogEpoch, LogFailed},
+};
 
 /// Minimum free space in the buffer before each read, in bytes. It is larger while a large argument arrives.
 const READ_BYTES: usize = 8 * 1024;
@@ -58,6 +64,8 @@ pub(super) struct Transfer {
     has_large_buffers: bool,
     /// Counts what the last large command needs beyond its reservation.
     overdraft: Option<Overdraft>,
+    /// Set while replies of the single-owner path wait for the write of the log. It is the epoch of the first one.
+    pub(super) unlogged_since: Option<LogEpoch>,
 }
 
 impl Transfer {
@@ -73,6 +81,7 @@ impl Transfer {
             held: HeldMemory::default(),
             has_large_buffers: false,
             overdraft: None,
+            unlogged_since: None,
         }
     }
 
@@ -196,7 +205,24 @@ impl Connection {
 
     /// Writes replies. Ready when all of them are written.
     pub(super) fn poll_write(&mut self, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        let out = self.port.guard.wal.write(&mut self.out);
+        let wal = &self.port.guard.wal;
+        let out = wal.write(&mut self.out);
+        if (self.transfer.unlogged_since.take()).is_some_and(|it| wal.has_failed_since(it)) {
+            // The replies are encoded, and cannot be changed one by one. One error replaces them, and the connection closes.
+            if !out.into_inner().is_blocked() {
+                self.out.clear();
+                self.out.push(self.session.protocol, unlogged());
+                let (out, budget) = (wal.write(&mut self.out), &mut self.transfer.budget);
+                drop(Outbox::poll_write(
+                    out,
+                    &mut self.stream,
+                    budget,
+                    &mut 0,
+                    context,
+                ));
+            }
+            return Poll::Ready(Err(io::Error::other(LogFailed)));
+        }
         let Transfer { budget, .. } = &mut self.transfer;
         let mut written = 0;
         let outcome = Outbox::poll_write(out, &mut self.stream, budget, &mut written, context);

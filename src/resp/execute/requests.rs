@@ -508,6 +508,14 @@ pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
     })
 }
 
+/// The error response to a command whose change this node could not log.
+pub(in crate::resp) fn unlogged() -> Reply {
+    Reply::error(format!(
+        "{UNKNOWN}, may be applied ({})",
+        crate::wal::LogFailed
+    ))
+}
+
 /// Whether a request has had no effect, because a transaction holds its key.
 pub(super) const fn is_leased(refusal: &ApiError) -> bool {
     matches!(

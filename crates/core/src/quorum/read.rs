@@ -7,7 +7,7 @@
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
+use super::{OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement, QuorumRule};
 use crate::{
     operation::{Failure, ReadReply, RecordReply},
     ring::slot::Vote,
@@ -92,7 +92,10 @@ pub struct ReadTally {
     queried: OwnerSet,
     /// Owners that were asked only for the record's version, without its value.
     for_version: OwnerSet,
+    /// Owners whose links are stalled.
     stalled: OwnerSet,
+    /// Owners that have not answered within the hedging delay.
+    hedged: OwnerSet,
     /// By position. The default replication factor needs no allocation.
     replies: SmallVec<[Option<ReadReply>; 3]>,
 }
@@ -107,6 +110,7 @@ impl ReadTally {
             queried: OwnerSet::NONE,
             for_version: OwnerSet::NONE,
             stalled: OwnerSet::NONE,
+            hedged: OwnerSet::NONE,
             replies: match usize::from(requirement.owners) {
                 ..=3 => SmallVec::from_buf([None, None, None]),
                 owners => SmallVec::from_elem(None, owners),
@@ -142,7 +146,7 @@ impl ReadTally {
 
     /// Records that all owners without an answer are late.
     pub fn stall_all_open(&mut self) {
-        self.stalled = self.queried;
+        self.hedged = self.queried;
     }
 
     /// The state of the read.
@@ -152,7 +156,7 @@ impl ReadTally {
         let is_enough = good >= self.requirement.required && self.is_rule_met();
         // If an owner may have forgotten a newer version (`is_unsure`), a quorum does not end the read, because the
         // remaining owners may still know that version.
-        if is_enough && (unasked + prompt == 0 || !self.is_unsure()) {
+        if is_enough && !self.is_unsure() {
             return ReadOutcome::Answered;
         }
         let wanted = if good >= self.requirement.required {
@@ -169,7 +173,14 @@ impl ReadTally {
             };
         }
         if is_enough {
-            return ReadOutcome::Answered;
+            // The result would be a miss, so the read waits for a late owner until its link is stalled.
+            let mut replies = (0u8..).zip(&self.replies);
+            return match replies
+                .any(|(position, it)| it.is_none() && !self.stalled.contains(position))
+            {
+                true => ReadOutcome::Open,
+                false => ReadOutcome::Answered,
+            };
         }
         // A refused prepare round can be tried again at once, so it does not wait for a late owner.
         if prompt + late >= wanted && !self.is_refused() {
@@ -405,7 +416,7 @@ impl ReadTally {
     /// Whether `version`, the newest one that owners returned, may be outdated.
     ///
     /// This is the case if an owner reports a mark at or above `version`, and the owners that answered without such a
-    /// mark are neither a majority nor a read quorum, or do not satisfy the `QuorumRule`.
+    /// mark need not intersect every write quorum, or do not satisfy the `QuorumRule`.
     fn is_unsure_about(&self, version: Version) -> bool {
         let is_sure = |reply: &ReadReply| mark_of(reply) < Some(version);
         if self.replies.iter().flatten().all(is_sure) {
@@ -420,7 +431,11 @@ impl ReadTally {
             ..
         } = self.requirement;
         let sure = self.votes(is_sure);
-        sure.clone().count() < usize::from(required.min(owners / 2 + 1)) || !rule.is_met(sure)
+        let needed = match rule {
+            QuorumRule::FullOwnerOfAllWrites => 1,
+            QuorumRule::FullOwner | QuorumRule::AnyOwner => required.min(owners / 2 + 1),
+        };
+        sure.clone().count() < usize::from(needed) || !rule.is_met(sure)
     }
 
     /// Number of owners that hold `version`, or report it as deleted, expired or evicted. Returns 0 if these owners do
@@ -498,7 +513,9 @@ impl ReadTally {
                 Some(ReadReply::Holds { .. } | ReadReply::Miss { .. }) => good += 1,
                 Some(ReadReply::Newer(_) | ReadReply::Failed(_)) => {}
                 None if !self.queried.contains(position) => unasked += 1,
-                None if self.stalled.contains(position) => late += 1,
+                None if self.stalled.contains(position) || self.hedged.contains(position) => {
+                    late += 1
+                }
                 None => prompt += 1,
             }
         }

@@ -59,7 +59,7 @@ named! {
         /// The owner rejected the coordinator's version, or the coordinator rejected the owner's version, because the
         /// version was too far ahead of the receiver's clock.
         Drift = "drift",
-        /// The owner had no memory for the value, or has reached `updates.promises_max`.
+        /// The owner had no memory for the value, cannot write its log, or has reached `updates.promises_max`.
         Shed = "shed",
         /// The owner must first copy the slot, an unfinished update of the key must first be completed, or a
         /// transaction holds the lease of the key.
@@ -80,7 +80,7 @@ impl From<Failure> for OwnerAnswer {
         match failure {
             Failure::WrongConfig => Self::WrongConfig,
             Failure::Drift | Failure::Ahead => Self::Drift,
-            Failure::Shed | Failure::OutOfMemory => Self::Shed,
+            Failure::Shed | Failure::OutOfMemory | Failure::LogFailed => Self::Shed,
             Failure::NotFull | Failure::Unsettled | Failure::Leased => Self::Unsettled,
             Failure::Expired => Self::Expired,
             // `NoBase` means that the owner cannot apply a patch. The link then sends the whole value instead of

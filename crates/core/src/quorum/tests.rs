@@ -423,6 +423,28 @@ fn a_read_is_hopeless_when_too_few_owners_are_left() {
 }
 
 #[test]
+fn a_full_owner_of_all_writes_outweighs_the_mark_of_another_owner() {
+    let newest = |rule, vote| {
+        let requirement = QuorumRequirement {
+            owners: 2,
+            rule,
+            ..TWO_OF_THREE
+        };
+        let mut tally = tally_of_queried(requirement, &[0, 1]);
+        let held = RecordReply::Version(version(3));
+        tally.record_reply(0, ReadReply::Holds { held, vote });
+        tally.record_reply(1, absent(Absence::Unsure(version(5))));
+        tally.newest().version()
+    };
+    assert_eq!(
+        newest(QuorumRule::FullOwnerOfAllWrites, FULL),
+        Some(version(3))
+    );
+    assert_eq!(newest(QuorumRule::FullOwnerOfAllWrites, EMPTY), None);
+    assert_eq!(newest(QuorumRule::FullOwner, FULL), None);
+}
+
+#[test]
 fn a_configuration_change_is_not_a_lost_quorum() {
     let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1, 2]);
     tally.record_reply(0, ReadReply::Failed(Failure::WrongConfig));
@@ -517,6 +539,27 @@ fn only_owners_that_were_asked_for_the_record_reveal_large_values() {
     assert_eq!(tally.newest(), large(0, false));
     tally.record_reply(1, holds(5));
     assert_eq!(tally.newest(), large(1, true));
+}
+
+#[test]
+fn a_hedge_does_not_turn_an_unsure_read_into_a_miss() {
+    let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+    tally.record_reply(0, absent(Absence::Unsure(version(5))));
+    tally.stall_all_open();
+    tally.ask(2);
+    tally.record_reply(2, holds(4));
+    assert_eq!(tally.outcome(), ReadOutcome::Open);
+    let mut stalled = tally.clone();
+    stalled.stall(1);
+    assert_eq!(
+        (stalled.outcome(), stalled.newest()),
+        (ReadOutcome::Answered, Newest::Unsure)
+    );
+    tally.record_reply(1, holds(4));
+    assert_eq!(
+        (tally.outcome(), tally.newest().version()),
+        (ReadOutcome::Answered, Some(version(4)))
+    );
 }
 
 #[test]

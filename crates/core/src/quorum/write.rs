@@ -355,6 +355,7 @@ impl WriteTally {
                     | Failure::NoBase
                     | Failure::OutOfMemory
                     | Failure::Leased
+                    | Failure::LogFailed
                     | Failure::NotFull
                     | Failure::Unsettled,
                 ) => false,

@@ -28,6 +28,7 @@ mod contention;
 mod exchange;
 mod executors;
 pub mod explanation;
+mod failed_logs;
 mod hot_keys;
 mod mixed_cluster;
 mod plain;
@@ -239,6 +240,8 @@ struct Attempt<'a> {
     base: Option<&'a Base>,
     /// For a write-back, the full owners that have returned its version to the read.
     holders: OwnerSet,
+    /// The owners that a read does not ask.
+    excluded: OwnerSet,
 }
 
 impl<'a> Attempt<'a> {
@@ -261,6 +264,7 @@ impl<'a> Attempt<'a> {
             receipts: None,
             base: None,
             holders: OwnerSet::NONE,
+            excluded: OwnerSet::NONE,
         }
     }
 }
@@ -584,8 +588,11 @@ impl Coordinator {
         let owners = placement.owner_count();
         let (required, rule) = match options.consistency {
             Consistency::One => (1, QuorumRule::AnyOwner),
-            Consistency::Quorum => (self.policy.quorum_of(owners, quorum), QuorumRule::FullOwner),
-            Consistency::All => (owners, QuorumRule::FullOwner),
+            Consistency::Quorum => (
+                self.policy.quorum_of(owners, quorum),
+                self.policy.rule_of(owners),
+            ),
+            Consistency::All => (owners, self.policy.rule_of(owners)),
         };
         let least = match options.degrade {
             Degrade::Refuse => required,
@@ -628,6 +635,7 @@ impl Coordinator {
                     || self.transport.is_connecting(owner)
             });
             if reached.is_ok()
+                || self.map.stalls.of(placement.slot).is_some()
                 || may_be_reached < requirement.least
                 || self.clock.monotonic() >= until
             {
@@ -656,11 +664,23 @@ impl Coordinator {
                 needed: requirement.least,
             });
         }
+        if requirement.rule == QuorumRule::FullOwner
+            && requirement.least == requirement.required
+            && let Some(stall) = self.map.stalls.of(placement.slot)
+        {
+            // An owner may have become full meanwhile.
+            self.map.stale.mark([placement.slot]);
+            return Err(Unavailable::NoQuorum {
+                reachable: stall.remaining,
+                owners: stall.owners,
+                needed: stall.cover,
+            });
+        }
         Ok(())
     }
 
     /// Pauses before a retry after a change of owners. The pause ends early if the slot moves, or this node becomes full
-    /// in it. Returns whether the deadline allows another attempt.
+    /// in it. Returns whether another attempt can succeed before the deadline.
     async fn await_reconfiguration(
         &self,
         placement: &Placement,
@@ -700,7 +720,7 @@ impl Coordinator {
             () = change => {}
             () = self.clock.sleep(pause.min(left)) => {}
         }
-        self.clock.monotonic() < options.deadline
+        self.clock.monotonic() < options.deadline && self.map.stalls.of(slot).is_none()
     }
 
     fn next_version(&self) -> Version {
@@ -811,6 +831,14 @@ impl Policy {
         };
         // At most OWNERS_MAX.
         u8::try_from(quorums.write(usize::from(owners))).unwrap_or(u8::MAX)
+    }
+
+    /// The rule for the quorums among `owners` owners.
+    fn rule_of(&self, owners: u8) -> QuorumRule {
+        match self.quorum_of(owners, self.write_quorum) == owners {
+            true => QuorumRule::FullOwnerOfAllWrites,
+            false => QuorumRule::FullOwner,
+        }
     }
 
     /// The size of a cover: this many owners intersect every write quorum and every other cover.

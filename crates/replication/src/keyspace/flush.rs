@@ -80,6 +80,7 @@ impl Keyspace {
 
     async fn remove_all(&self, scope: Scope, deadline: Monotonic) -> Result<(), RequestError> {
         self.check_members()?;
+        self.coordinator.check_logs_of_all_slots()?;
         self.query_all_slots(&SurveyKind::Clock, Quorum::Read, deadline)
             .await?;
         let mut ahead_millis = 0;

@@ -104,7 +104,10 @@ impl Keyspace {
             let result = context.wal.write(result).into_inner();
             if context.wal.is_enabled() && matches!(subject, SurveyKind::Flush(_)) {
                 // This node counts when it has synced the flush, like its peers.
-                let synced = context.wal.sync().map(|()| Ok(result));
+                let synced = context
+                    .wal
+                    .try_sync()
+                    .map(|synced| Ok(synced.map(|()| result)?));
                 pending.push(answer_of(owner, indices, Box::pin(synced)));
             } else {
                 tally.add(owner, OwnerReply { indices, result });

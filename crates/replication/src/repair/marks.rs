@@ -133,6 +133,7 @@ impl Marks {
             self.note_evictions();
             let pressure = store.pressure();
             if (pressure >= Pressure::High || clock.monotonic() >= next_round)
+                && wal.check_writable().is_ok()
                 && self.round(pressure).await
             {
                 next_round = clock.monotonic() + ROUND_PAUSE;

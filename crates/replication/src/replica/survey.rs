@@ -43,7 +43,7 @@ impl Replica {
                 result.count = self.store.count(&slots, *database, now_millis);
             }
             SurveyKind::Flush(flushed) => {
-                if !self.may_flush(survey, flushed, now) {
+                if self.wal.check_writable().is_err() || !self.may_flush(survey, flushed, now) {
                     return SurveyResult {
                         votes: vec![None; survey.slots.len()],
                         ..result
@@ -53,7 +53,10 @@ impl Replica {
             }
             SurveyKind::Seal(version) => {
                 let has_vote = before.iter().any(Option::is_some);
-                if !has_vote || self.admit(*version, now.wall_millis).is_err() {
+                if !has_vote
+                    || self.wal.check_writable().is_err()
+                    || self.admit(*version, now.wall_millis).is_err()
+                {
                     result.votes = vec![None; survey.slots.len()];
                     return result;
                 }

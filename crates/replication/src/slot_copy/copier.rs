@@ -127,6 +127,7 @@ impl SlotCopy {
     pub(crate) async fn request_page(&mut self, context: &NodeContext) -> Result<Page, CopyError> {
         // Backpressure: the next page waits until the disk has taken the previous one.
         context.wal.commit(()).await.into_inner();
+        context.wal.check_writable().map_err(CallError::from)?;
         self.asked.get_or_insert_with(|| context.clock.monotonic());
         let cursor = self.cursor.unwrap_or_default();
         if self.held_until.is_some_and(|end| cursor >= end) {
@@ -234,6 +235,11 @@ impl SlotCopy {
     pub(crate) fn without_marks(mut self) -> Self {
         self.remnants.remove_marks_and_cutoffs();
         self
+    }
+
+    /// Leaves out the source's marks of some slots when the copy is finished.
+    pub(super) fn ignore_marks(&mut self, is_ignored: impl Fn(Slot) -> bool) {
+        self.remnants.marks.retain(|(slot, _)| !is_ignored(*slot));
     }
 
     /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks), and the source's

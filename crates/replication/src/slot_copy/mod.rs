@@ -7,6 +7,7 @@
 //! - [`rounds`]: slot handoff, in which this node copies the data that it lacks after the owners of a slot have
 //!   changed.
 //! - `queued`: the copies of slot handoff.
+//! - `sources`: which sources and marks a copy relies on if a node evicts.
 //! - [`slots`]: this node's state of each slot, and the effects of its changes, such as deleting data.
 
 pub(crate) mod copier;
@@ -16,3 +17,4 @@ pub mod pull;
 mod queued;
 pub mod rounds;
 pub mod slots;
+mod sources;

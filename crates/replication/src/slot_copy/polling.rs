@@ -6,6 +6,7 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
+use shard_cache_membership::record::Phase;
 
 use super::slots::Slots;
 use crate::{
@@ -16,6 +17,7 @@ use crate::{
         RingMember,
         table::{Question, Reply},
     },
+    slot_set::SlotSet,
     transport::{CallError, LinkState},
 };
 
@@ -79,6 +81,7 @@ impl SlotPoller {
                 }
                 self.ask_all(batch.questions, &mut peers, &mut effort).await;
                 self.slots.table().finish_rechecks(&batch.slots);
+                self.note_stalls(Some(&batch.slots));
             }
             if self.slots.table().changes() != before {
                 self.slots.has_news.notify_one();
@@ -163,6 +166,18 @@ impl SlotPoller {
             .collect()
     }
 
+    /// Publishes which slots wait for failed members: those that are unreachable and have not announced that they leave.
+    pub(super) fn note_stalls(&self, slots: Option<&SlotSet>) {
+        let view = self.context.view.borrow().clone();
+        let failed = view.members.iter().filter(|it| {
+            let is_leaving = (it.record.as_ref()).is_some_and(|it| it.phase == Phase::Leaving);
+            it.node_id != view.own
+                && !is_leaving
+                && self.context.transport.reach(it.node_id) == LinkState::Down
+        });
+        (self.slots).note_stalls(slots, &failed.map(|it| it.node_id).collect());
+    }
+
     /// Asks one peer; `None` if it does not reply.
     async fn ask(
         &self,
@@ -192,7 +207,7 @@ impl SlotPoller {
         } = &self.context;
         let replies = async {
             let slots = questions.iter().map(|it| it.slot).collect();
-            wal.sync_slots(&slots).await;
+            wal.sync_slots(&slots).await?;
             transport.exchange_slots(peer, from, questions).await
         };
         with_timeout(&**clock, replies).await

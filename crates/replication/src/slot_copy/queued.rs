@@ -13,6 +13,7 @@ use super::{
     copier::{CONCURRENT_COPIES, COPY_SLOTS_MAX, CopiedPage, CopyError, SlotCopy, begin_span},
     polling::{ROUND_PAUSE_MAX, SlotPoller, with_timeout},
     slots::status,
+    sources,
 };
 use crate::{
     background::{Backoff, RateLimiter},
@@ -22,7 +23,7 @@ use crate::{
     ring::{
         RingMember,
         slot::{Configuration, SlotState},
-        table::{Question, SlotStatus, SlotTable, Urgency},
+        table::{Question, Reply, SlotStatus, SlotTable, Urgency},
     },
     slot_set::SlotSet,
     sync::{Mutex, lock},
@@ -32,6 +33,10 @@ use crate::{
 /// Maximum number of requests for the same page in one copy, and the longest pause between them.
 const PAGE_TRIES_MAX: u32 = 4;
 const PAGE_PAUSE_MAX: Duration = Duration::from_millis(400);
+
+/// How often a better source is pulled until it has reached the configuration of this node, and the pause in between.
+const BETTER_SOURCE_TRIES_MAX: u32 = 20;
+const BETTER_SOURCE_PAUSE: Duration = Duration::from_millis(50);
 
 /// A copy takes as many slots as fill about this many pages, because its slots become full only when it has ended.
 const COPY_PAGES: usize = 8;
@@ -116,12 +121,59 @@ impl QueuedCopies {
     }
 
     /// Pulls the slots, because the source may have changed while they were queued, and copies those that still differ.
+    /// Tries [better sources](sources) first.
     async fn copy(&mut self, source: RingMember, queued: &[Slot]) -> Result<(), CopyError> {
+        let better =
+            sources::better_sources(&self.context, &self.poller.slots.table(), source, queued);
+        for (peer, slots) in better {
+            if let Err(error) = self.copy_from_better(peer, slots).await {
+                tracing::info!(source = %peer.node_id, %error, "copying slots failed; continuing with a source that evicts");
+            }
+        }
+        let replies = self.pull(source, queued).await?;
+        self.copy_differing(source, replies).await
+    }
+
+    /// Copies those of the slots in which a peer is or was full. Waits briefly if it is still in a lower configuration.
+    async fn copy_from_better(
+        &mut self,
+        peer: RingMember,
+        mut slots: Vec<Slot>,
+    ) -> Result<(), CopyError> {
+        for _ in 0..BETTER_SOURCE_TRIES_MAX {
+            let mut replies = self.pull(peer, &slots).await?;
+            replies.retain(|it| it.top.is_some());
+            slots = replies
+                .iter()
+                .filter(|it| !it.is_answered)
+                .map(|it| it.slot)
+                .collect();
+            self.copy_differing(peer, replies).await?;
+            if slots.is_empty() {
+                break;
+            }
+            self.context.clock.sleep(BETTER_SOURCE_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Pulls those of the slots in which this node is not full.
+    async fn pull(&self, source: RingMember, slots: &[Slot]) -> Result<Vec<Reply>, CopyError> {
         let pulls = {
             let table = self.poller.slots.table();
-            queued.iter().filter_map(|slot| table.pull(*slot)).collect()
+            Vec::from_iter(slots.iter().filter_map(|slot| table.pull(*slot)))
         };
-        let replies = self.poller.exchange(source, pulls).await?;
+        if pulls.is_empty() {
+            return Ok(Vec::new());
+        }
+        Ok(self.poller.exchange(source, pulls).await?)
+    }
+
+    async fn copy_differing(
+        &mut self,
+        source: RingMember,
+        replies: Vec<Reply>,
+    ) -> Result<(), CopyError> {
         let mut differing = self.poller.slots.take(&[(source, replies)]);
         let slots = differing.remove(&source).unwrap_or_default();
         let listed = Vec::from_iter(slots.keys().copied());
@@ -225,7 +277,7 @@ impl QueuedCopies {
     /// may have received records after it sent the first pages, so a later round copies the slot again.
     async fn finish(
         &self,
-        (source, copy): (RingMember, SlotCopy),
+        (source, mut copy): (RingMember, SlotCopy),
         set: &SlotSet,
         slots: &BTreeMap<Slot, SlotStatus>,
     ) -> Result<(), CopyError> {
@@ -250,6 +302,14 @@ impl QueuedCopies {
         let ahead = {
             // The lock keeps the slots from moving.
             let table = self.poller.slots.table();
+            if self
+                .context
+                .transport
+                .evicts_at_entries(source.node_id)
+                .is_some()
+            {
+                copy.ignore_marks(|slot| sources::has_all_writes(&table, slot));
+            }
             copy.finish(&self.context, |slot| {
                 roots(slots)(slot).filter(|_| confirmed.contains(slot) && is_wanted(&table, slot))
             })

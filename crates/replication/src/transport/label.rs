@@ -71,7 +71,7 @@ const fn outcome_of_failure(failure: Failure) -> ReplicaOutcome {
     match failure {
         Failure::WrongConfig => ReplicaOutcome::WrongConfig,
         Failure::Drift | Failure::Ahead => ReplicaOutcome::Drift,
-        Failure::Shed | Failure::OutOfMemory => ReplicaOutcome::Shed,
+        Failure::Shed | Failure::OutOfMemory | Failure::LogFailed => ReplicaOutcome::Shed,
         Failure::NoBase => ReplicaOutcome::NoBase,
         Failure::Leased => ReplicaOutcome::Leased,
         Failure::Expired => ReplicaOutcome::Expired,

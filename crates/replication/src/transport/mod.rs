@@ -84,9 +84,27 @@ pub trait PeerTransport: Send + Sync + 'static {
         Contact::default()
     }
 
+    /// Whether the write-ahead log of any reachable peer may fail or lack room. Takes constant time.
+    fn has_failed_logs(&self) -> bool {
+        false
+    }
+
+    /// Whether the latest answer of a peer has shown that its write-ahead log fails or lacks room.
+    fn has_failed_log(&self, _peer: NodeId) -> bool {
+        false
+    }
+
+    /// The number of a peer's entries, if its latest answer has shown that it evicts.
+    fn evicts_at_entries(&self, _peer: NodeId) -> Option<u64> {
+        None
+    }
+
     /// Reconnects every link. Call it after the TLS settings or the cluster secret have changed. Each link switches to
     /// its new connection when the operations in flight have been answered.
     fn renew(&self) {}
+
+    /// Ends the backoff of the link to a peer, because the peer has shown that it runs.
+    fn reconnect_now(&self, _peer: NodeId) {}
 
     /// Closes all links.
     fn close(&self) {
@@ -284,6 +302,14 @@ pub struct PeerHealth {
     pub is_in_own_zone: bool,
 }
 
+impl From<crate::wal::LogFailed> for CallError {
+    fn from(error: crate::wal::LogFailed) -> Self {
+        Self::Unreachable {
+            reason: error.to_string(),
+        }
+    }
+}
+
 /// What the latest answer on the present connection to a peer has shown.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub struct Contact {
@@ -308,7 +334,7 @@ pub enum NotSent {
 }
 
 /// The membership state, the ring and the operator commands that a node knows, encoded.
-#[derive(Clone, PartialEq, Debug)]
+#[derive(Clone, PartialEq, Default, Debug)]
 pub struct PushPull {
     /// Members, in the encoding of the membership crate.
     pub members: Bytes,
@@ -318,6 +344,8 @@ pub struct PushPull {
     pub commands: Bytes,
     /// `None` from older releases, and while the node loads its data directory.
     pub recovery: Option<shard_cache_proto::peer::Recovery>,
+    /// The ring to which the node belongs. Empty from older releases, and from nodes that have not started yet.
+    pub affiliation: Bytes,
 }
 
 /// A request for a page of records.

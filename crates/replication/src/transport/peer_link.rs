@@ -6,7 +6,10 @@ use std::{
     collections::VecDeque,
     net::SocketAddr,
     pin::Pin,
-    sync::{Arc, atomic::AtomicBool},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64},
+    },
     task::{Context, Poll, ready},
 };
 
@@ -49,8 +52,13 @@ pub(super) struct PeerLink {
     pub(super) has_ended: AtomicBool,
     /// True until an attempt to connect fails. Becomes true again when an established connection breaks.
     pub(super) is_connecting: AtomicBool,
+    /// The fields `log_failed` and `evicts_at_entries` of the peer's latest answer.
+    pub(super) has_failed_log: AtomicBool,
+    pub(super) evicts_at_entries: AtomicU64,
     /// Requests a new connection that replaces the current one.
     pub(super) renewal: Notify,
+    /// Ends the backoff between two attempts to connect.
+    pub(super) reconnect_now: Notify,
     /// Cancelled when the link is removed.
     pub(super) closed: CancellationToken,
 }
@@ -112,6 +120,27 @@ impl Outgoing {
         }
     }
 
+    /// Lets the rounds expire whose promise this node could not log, so that the peer answers them without an effect.
+    fn expire_unlogged(&self, mut batch: VecDeque<Queued>) -> VecDeque<Queued> {
+        if self.wal.check_writable().is_ok() {
+            return batch;
+        }
+        for Queued { operation, .. } in &mut batch {
+            let is_unlogged = match &operation.kind {
+                Kind::Write { record, .. } => self.wal.lacks(record.version),
+                Kind::Transaction(proposal) => {
+                    let mut changes = proposal.keys.iter().filter_map(|it| it.change.as_ref());
+                    changes.any(|it| self.wal.lacks(it.record.version))
+                }
+                _ => false,
+            };
+            if is_unlogged && operation.kind.is_round() {
+                operation.deadline = Monotonic::ZERO;
+            }
+        }
+        batch
+    }
+
     /// Returns the next batch, or `None` if the connection was closed or replaced.
     pub(super) fn poll_batch(&self, context: &mut Context<'_>) -> Poll<Option<NextBatch>> {
         let now = self.clock.now();
@@ -124,7 +153,7 @@ impl Outgoing {
                 queued.iter().for_each(|it| self.offer(it));
                 let relies = |it: &Queued| it.operation.kind.relies_on_sender();
                 let queued = match self.wal.has_unwritten() && queued.iter().any(relies) {
-                    true => self.wal.write(queued),
+                    true => self.wal.write(queued).map(|it| self.expire_unlogged(it)),
                     false => Logged::independent(queued),
                 };
                 self.metrics.link_batches.get(Direction::Sent).inc();

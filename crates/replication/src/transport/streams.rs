@@ -131,6 +131,8 @@ struct Shared {
     own_requests: Arc<PeerRequests>,
     /// Limits warnings about invalid answers. Each invalid answer closes the link, which then reconnects.
     warnings: LogLimiter,
+    /// Set by an answer that reports a failed log, and cleared by the monitor.
+    has_failed_logs: AtomicBool,
 }
 
 /// A method of the peer service.
@@ -146,6 +148,7 @@ impl StreamTransport {
                 config,
                 node: transport_parts,
                 warnings: LogLimiter::default(),
+                has_failed_logs: AtomicBool::new(false),
             }),
             deferral: Arc::default(),
             round_trip_micros: AtomicU64::new(0),
@@ -236,7 +239,10 @@ impl PeerTransport for StreamTransport {
                 target: *target,
                 has_ended: AtomicBool::new(false),
                 is_connecting: AtomicBool::new(true),
+                has_failed_log: AtomicBool::new(false),
+                evicts_at_entries: AtomicU64::new(0),
                 renewal: Notify::new(),
+                reconnect_now: Notify::new(),
                 closed: CancellationToken::new(),
             });
             self.peers.insert(*node_id, Arc::clone(&peer));
@@ -259,6 +265,25 @@ impl PeerTransport for StreamTransport {
             peer.link.probe_if_quiet(now, quiet_max);
             peer.link.contact()
         })
+    }
+
+    fn has_failed_logs(&self) -> bool {
+        self.shared.has_failed_logs.load(Ordering::Relaxed)
+    }
+
+    fn has_failed_log(&self, peer: NodeId) -> bool {
+        let peer = self.peers.get(&peer);
+        peer.is_some_and(|peer| peer.has_failed_log.load(Ordering::Relaxed))
+    }
+
+    fn evicts_at_entries(&self, peer: NodeId) -> Option<u64> {
+        Some(
+            self.peers
+                .get(&peer)?
+                .evicts_at_entries
+                .load(Ordering::Relaxed),
+        )
+        .filter(|it| *it > 0)
     }
 
     fn renew(&self) {
@@ -334,6 +359,12 @@ impl PeerTransport for StreamTransport {
         peer.is_some_and(|peer| peer.has_ended.load(Ordering::Relaxed))
     }
 
+    fn reconnect_now(&self, peer: NodeId) {
+        if let Some(peer) = self.peers.get(&peer) {
+            peer.reconnect_now.notify_waiters();
+        }
+    }
+
     fn is_connecting(&self, peer: NodeId) -> bool {
         let peer = self.peers.get(&peer);
         peer.is_some_and(|peer| {
@@ -377,6 +408,7 @@ impl PeerTransport for StreamTransport {
                 ring: offer.ring,
                 orders: offer.commands,
                 recovery: offer.recovery,
+                affiliation: offer.affiliation,
                 clock: shared.hybrid_now(),
             };
             let sent_at = shared.node.clock.monotonic();
@@ -397,6 +429,7 @@ impl PeerTransport for StreamTransport {
                 ring: response.ring,
                 commands: response.orders,
                 recovery: response.recovery,
+                affiliation: response.affiliation,
             })
         })
     }
@@ -629,6 +662,7 @@ impl Shared {
             tokio::select! {
                 biased;
                 () = peer.closed.cancelled() => return,
+                () = peer.reconnect_now.notified() => {}
                 () = self.node.clock.sleep(pause) => {}
             }
             pause = (pause * 2).min(self.config.reconnect_max);
@@ -725,6 +759,11 @@ impl Shared {
             self.report_restart(peer.target.address, last_reported);
         }
         (self.node.wal).note_mark(BootId(batch.sender), batch.durable_mark);
+        (peer.evicts_at_entries).store(batch.evicts_at_entries, Ordering::Relaxed);
+        (peer.has_failed_log).store(batch.log_failed, Ordering::Relaxed);
+        if batch.log_failed {
+            self.has_failed_logs.store(true, Ordering::Relaxed);
+        }
         let handled = self.take_replies(peer, batch);
         if let Err(error) = &handled
             && let Some(suppressed) = self.warnings.due(self.node.clock.monotonic())

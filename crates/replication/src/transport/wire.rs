@@ -170,6 +170,7 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             Failure::NotFull => Outcome::NotFull,
             Failure::NoBase => Outcome::NoBase,
             Failure::Leased => Outcome::Leased,
+            Failure::LogFailed => Outcome::LogFailed,
             Failure::Unsettled => Outcome::Unsettled,
             Failure::NotSent | Failure::Broken => Outcome::Invalid,
         },
@@ -234,6 +235,7 @@ pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Mal
         Outcome::Unsettled => OperationReply::Failed(Failure::Unsettled),
         Outcome::NoBase => OperationReply::Failed(Failure::NoBase),
         Outcome::Leased => OperationReply::Failed(Failure::Leased),
+        Outcome::LogFailed => OperationReply::Failed(Failure::LogFailed),
         Outcome::Taken => OperationReply::Accepted,
         Outcome::Miss => OperationReply::Read(ReadReply::Miss {
             absence: reply

@@ -11,14 +11,12 @@ use super::{
     segment::{self, HEADER_BYTES_MAX, Header},
 };
 
-/// A directory keeps at most this many logs aside. Beyond it, the oldest is deleted.
-const LOGS_MAX: usize = 16;
 const SEPARATOR: &str = ".aside-";
 /// The names, without the suffix, of the files that record a move.
 const LEAVING: &str = "leaving";
 const RETURNING: &str = "returning";
 
-/// The reason of a log that the node gave up after a failed write or sync.
+/// The reason of a log that a new one replaces, because it could not be continued after a failure.
 pub(super) const FAILED: &str = "failed";
 /// The reason of the log of a node that has left its cluster.
 pub(super) const LEFT: &str = "left";
@@ -158,23 +156,4 @@ pub fn finish_moves(disk: &dyn Disk) -> io::Result<Option<u32>> {
         sync();
     }
     Ok(set_aside)
-}
-
-/// Deletes the oldest logs until the rest has at most `bytes_max`. The newest log always stays.
-pub(super) fn trim(disk: &dyn Disk, bytes_max: u64) -> io::Result<()> {
-    let logs = AsideLog::list(disk)?;
-    let mut bytes: u64 = logs.iter().map(|it| it.bytes).sum();
-    for (log, count) in logs.iter().zip((2..=logs.len()).rev()) {
-        if bytes <= bytes_max && count <= LOGS_MAX {
-            break;
-        }
-        tracing::warn!(
-            number = log.number,
-            reason = log.reason,
-            "deleting the oldest log that was set aside, because these logs exceed their limit"
-        );
-        log.delete(disk)?;
-        bytes -= log.bytes;
-    }
-    Ok(())
 }

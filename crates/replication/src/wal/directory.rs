@@ -148,6 +148,8 @@ impl Disk for Directory {
 
     fn free_bytes(&self) -> u64 {
         let system = rustix::fs::fstatvfs(&self.handle);
+        // Some file systems report no sizes.
+        let system = system.ok().filter(|it| it.f_blocks > 0);
         system.map_or(u64::MAX, |it| it.f_bavail.saturating_mul(it.f_frsize))
     }
 

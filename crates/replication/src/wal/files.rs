@@ -1,13 +1,19 @@
 //! The segments of the WAL that a node is writing.
 
-use std::{collections::VecDeque, io, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    io,
+    sync::Arc,
+};
 
 use super::{
     aside,
     disk::{Disk, File},
+    failure::is_full,
     reader::{Segments, segment_starts},
     schedule::Schedule,
     segment::{self, Header},
+    unsynced,
 };
 
 /// A file that shows that a node has used the directory. Without it, a node that starts empty has lost nothing.
@@ -25,17 +31,21 @@ pub(super) struct Files {
     /// Whether a sync has succeeded that began when the WAL had all parts.
     pub(super) is_durable: bool,
     pub(super) schedule: Schedule,
-    /// The segments with unsynced bytes. The last one is appended to.
-    open: Vec<Arc<dyn File>>,
+    /// The segments with unsynced bytes, each with its position. The last one is appended to.
+    open: Vec<(u64, Arc<dyn File>)>,
     has_new_segment: bool,
+    /// Whether the open segments must be copied before they count as synced. See [`unsynced`].
+    pub(super) has_failed_sync: bool,
+    /// Whether the last segment is from an earlier process.
+    needs_segment: bool,
 }
 
 /// The blocking part of a sync, which runs without a lock.
 pub(super) struct SyncJob {
-    files: Vec<Arc<dyn File>>,
+    files: Vec<(u64, Arc<dyn File>)>,
     has_new_segment: bool,
     /// Segments that no part needs after the sync.
-    obsolete: Vec<u64>,
+    obsolete: Vec<(u64, u64)>,
     /// The first position and the end of the WAL after the job.
     pub(super) kept: std::ops::Range<u64>,
 }
@@ -56,14 +66,19 @@ pub fn check_access(disk: &dyn Disk) -> io::Result<()> {
             disk.open(&name)?;
         }
     }
-    disk.open(PROBE)?;
-    disk.remove(PROBE)
+    match disk.open(PROBE) {
+        Err(error) if is_full(&error) => Ok(()),
+        opened => opened.and_then(|_| disk.remove(PROBE)),
+    }
 }
 
 /// Removes the segments, the oldest first, so that a rest is recognised as incomplete.
 pub(super) fn remove_segments(disk: &dyn Disk) -> io::Result<()> {
     for start in segment_starts(disk)? {
         disk.remove(&segment::name_of(start))?;
+    }
+    for start in unsynced::pending(disk)? {
+        disk.remove(&unsynced::name_of(start))?;
     }
     Ok(())
 }
@@ -91,10 +106,9 @@ impl Files {
         Ok(files)
     }
 
-    /// Continues a WAL that was read, in a new segment. Removes the tail.
+    /// Takes over a WAL that was read, and removes its tail. Call [`Self::reopen`] next.
     pub(super) fn resume(
         disk: &dyn Disk,
-        header: &Header,
         (segments, schedule): (&Segments, Schedule),
     ) -> io::Result<Self> {
         let last = segments.last().0;
@@ -102,29 +116,74 @@ impl Files {
             let name = segment::name_of(start);
             if start > last {
                 disk.remove(&name)?;
-                continue;
+            } else if start < last {
+                // This also reports write errors that the previous process has not seen.
+                unsynced::sync(disk, start, &*disk.open(&name)?)?;
             }
-            let file = disk.open(&name)?;
-            if start == last {
-                file.truncate(segments.end - last)?;
-            }
-            // This also reports write errors that the previous process has not seen.
-            file.sync()?;
         }
         let mut files = Self::without_segments(segments.start()..segments.end, schedule);
         let headers = segments.headers.iter();
         (files.segments).extend(headers.map(|(start, it)| (*start, it.created_millis)));
-        files.begin_segment(disk, header)?;
-        // After a power loss, the WAL must not seem to end with the graceful stop of the previous process.
-        files.sync(disk)?;
+        files.needs_segment = true;
         Ok(files)
+    }
+
+    /// Makes the files ready for the next frame after a failure or a start, and syncs them. `header` is for a new segment.
+    pub(super) fn reopen(&mut self, disk: &dyn Disk, header: &Header) -> io::Result<()> {
+        let (last, name) = (self.last_start(), segment::name_of(self.last_start()));
+        if disk.size(&name)? < self.end - last {
+            let text = format!("{name} has lost its end");
+            return Err(io::Error::new(io::ErrorKind::InvalidData, text));
+        }
+        disk.remove(&segment::name_of(self.end))?;
+        disk.open(&name)?.truncate(self.end - last)?;
+        let mut pending = BTreeSet::from_iter(unsynced::pending(disk)?);
+        pending.extend(
+            self.open
+                .iter()
+                .map(|it| it.0)
+                .filter(|_| self.has_failed_sync),
+        );
+        for start in pending {
+            match self.segments.iter().any(|it| it.0 == start) {
+                true => unsynced::rewrite(disk, start)?,
+                false => disk.remove(&unsynced::name_of(start))?,
+            }
+            self.open.retain(|it| it.0 != start);
+            self.has_new_segment = true;
+        }
+        if self.open.last().is_none_or(|it| it.0 != last) {
+            self.open.push((last, disk.open(&name)?));
+        }
+        self.has_failed_sync = false;
+        self.sync(disk)?;
+        // After a power loss, the WAL must not seem to end with the graceful stop of the previous process.
+        if self.needs_segment {
+            self.begin_segment(disk, header)?;
+            self.needs_segment = false;
+            self.sync(disk)?;
+        }
+        Ok(())
     }
 
     /// Syncs on the calling thread, and deletes no segment.
     pub(super) fn sync(&mut self, disk: &dyn Disk) -> io::Result<()> {
-        self.begin_sync(0).run(disk)?;
+        let job = self.begin_sync(0);
+        job.run(disk).inspect_err(|_| self.undo_sync(job))?;
         self.synced = self.end;
         Ok(())
+    }
+
+    /// Takes back the segments of a sync that has failed.
+    pub(super) fn undo_sync(&mut self, job: SyncJob) {
+        let first_open = self.open.first().map(|it| it.0);
+        let closed = job.files.into_iter().filter(|it| Some(it.0) < first_open);
+        self.open.splice(..0, closed);
+        job.obsolete
+            .into_iter()
+            .rev()
+            .for_each(|it| self.segments.push_front(it));
+        (self.has_failed_sync, self.has_new_segment) = (true, true);
     }
 
     fn without_segments(positions: std::ops::Range<u64>, schedule: Schedule) -> Self {
@@ -137,6 +196,8 @@ impl Files {
             schedule,
             open: Vec::new(),
             has_new_segment: false,
+            has_failed_sync: false,
+            needs_segment: false,
         }
     }
 
@@ -146,8 +207,8 @@ impl Files {
         // A part of a header would make the WAL look damaged.
         (file.append(&bytes)).inspect_err(|_| drop(disk.remove(&name)))?;
         self.segments.push_back((self.end, header.created_millis));
+        self.open.push((self.end, file));
         self.end += bytes.len() as u64;
-        self.open.push(file);
         self.has_new_segment = true;
         Ok(())
     }
@@ -155,7 +216,7 @@ impl Files {
     /// Appends a frame, whose header is still to be filled in.
     pub(super) fn append(&mut self, frame: &mut [u8]) -> io::Result<()> {
         segment::seal_frame(frame, self.end, self.synced);
-        self.open[self.open.len() - 1].append(frame)?;
+        self.open[self.open.len() - 1].1.append(frame)?;
         self.end += frame.len() as u64;
         Ok(())
     }
@@ -189,7 +250,7 @@ impl Files {
     pub(super) fn begin_sync(&mut self, needed_from: u64) -> SyncJob {
         let mut obsolete = Vec::new();
         while self.has_obsolete_segment(needed_from) {
-            obsolete.extend(self.segments.pop_front().map(|it| it.0));
+            obsolete.extend(self.segments.pop_front());
         }
         let files = self.open.clone();
         self.open.drain(..files.len() - 1);
@@ -204,17 +265,19 @@ impl Files {
 
 impl SyncJob {
     pub(super) fn run(&self, disk: &dyn Disk) -> io::Result<()> {
-        self.files.iter().try_for_each(|file| file.sync())?;
+        for (start, file) in &self.files {
+            unsynced::sync(disk, *start, &**file)?;
+        }
         // Only a start reads the full segments. Appends to recently freed pages also cost less CPU time in virtual machines.
         self.files
             .iter()
             .rev()
             .skip(1)
-            .for_each(|file| file.drop_cache());
+            .for_each(|(_, file)| file.drop_cache());
         if self.has_new_segment {
             disk.sync_directory()?;
         }
-        for start in &self.obsolete {
+        for (start, _) in &self.obsolete {
             disk.remove(&segment::name_of(*start))?;
             // Otherwise a power loss could bring back a segment without its successor.
             disk.sync_directory()?;

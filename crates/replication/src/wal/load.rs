@@ -18,6 +18,7 @@ use super::{
     segment::Header,
     state::{self, Marks, SavedRing},
     trees::Snapshots,
+    unsynced,
 };
 use crate::{
     patch,
@@ -34,7 +35,7 @@ pub enum Ending {
     Stopped,
     /// It was killed, or still runs. The machine has not rebooted, so all that it has written is there.
     Crashed,
-    /// The machine has rebooted. Unsynced writes may be missing.
+    /// The machine has rebooted, or has dropped pages after a failed sync. Unsynced writes may be missing.
     PowerLoss,
 }
 
@@ -142,6 +143,7 @@ pub(super) fn read(
         (Tail::None, _) if latest.has_ended => Ending::Stopped,
         (_, true) => Ending::PowerLoss,
         (Tail::None | Tail::CutOff, false) => Ending::Crashed,
+        (Tail::Torn, false) if !unsynced::pending(disk)?.is_empty() => Ending::PowerLoss,
         (Tail::Torn, false) => return Err(segments.damage()),
     };
     let loaded = latest.into_loaded(segments, ending);

@@ -10,7 +10,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use super::Wal;
+use super::{LogFailed, Wal};
 use crate::clock::BoxFuture;
 
 /// A message that may leave the node, because all changes on which it depends are written.
@@ -47,7 +47,8 @@ impl<T> Logged<VecDeque<T>> {
 }
 
 impl Wal {
-    /// Writes all items so far. Blocks the thread during the system call.
+    /// Writes all items so far. Blocks the thread during the system call. If the message acknowledges changes, check
+    /// [`has_failed_since`](Self::has_failed_since) before you send it.
     #[inline]
     pub fn write<T>(&self, message: T) -> Logged<T> {
         if let Some(shared) = &self.0 {
@@ -57,12 +58,12 @@ impl Wal {
     }
 
     /// Like [`write`](Self::write), for a message that acknowledges changes. If the disk [is behind](Self::is_behind),
-    /// the future also waits for a sync.
+    /// the future also waits for a sync or a failure.
     #[inline]
     pub fn commit<T>(&self, message: T) -> Commit<T> {
         Commit {
             message: Some(self.write(message)),
-            disk: self.is_behind().then(|| self.sync()),
+            disk: self.is_behind().then(|| self.try_sync()),
         }
     }
 
@@ -83,7 +84,7 @@ impl Wal {
 #[must_use = "the message may still wait for a sync"]
 pub struct Commit<T> {
     message: Option<Logged<T>>,
-    disk: Option<BoxFuture<()>>,
+    disk: Option<BoxFuture<Result<(), LogFailed>>>,
 }
 
 impl<T: Unpin> Future for Commit<T> {
@@ -92,7 +93,7 @@ impl<T: Unpin> Future for Commit<T> {
     #[inline]
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Logged<T>> {
         if let Some(disk) = &mut self.disk {
-            ready!(disk.as_mut().poll(context));
+            let _shown_by_the_epoch = ready!(disk.as_mut().poll(context));
         }
         Poll::Ready(
             self.message

@@ -36,12 +36,22 @@ pub struct Contents {
     renamed: Vec<(String, String)>,
     boots: u64,
     fault: Option<DiskFault>,
+    /// The limit for the total size of the files, in bytes.
+    capacity: Option<u64>,
+}
+
+impl Contents {
+    fn bytes(&self) -> u64 {
+        self.files.values().map(|it| it.bytes.len() as u64).sum()
+    }
 }
 
 #[derive(Clone, Default)]
 struct FileContents {
     bytes: Vec<u8>,
     synced: usize,
+    /// Set after a failed sync.
+    synced_max: Option<usize>,
     /// Whether the directory was synced after the file was created.
     is_listed: bool,
 }
@@ -60,6 +70,7 @@ impl MemoryDisk {
     fn unless(&self, faults: &[DiskFault]) -> io::Result<MutexGuard<'_, Contents>> {
         let contents = self.contents();
         match contents.fault.filter(|it| faults.contains(it)) {
+            Some(DiskFault::Full) => Err(io::ErrorKind::StorageFull.into()),
             Some(fault) => Err(io::Error::other(format!("{fault:?}"))),
             None => Ok(contents),
         }
@@ -69,14 +80,14 @@ impl MemoryDisk {
         self.contents().fault = fault;
     }
 
+    /// Sets the size of the volume, in bytes. `None` is unlimited.
+    pub fn set_capacity(&self, bytes: Option<u64>) {
+        self.contents().capacity = bytes;
+    }
+
     /// The total size of the files.
     pub fn bytes(&self) -> u64 {
-        let contents = self.contents();
-        contents
-            .files
-            .values()
-            .map(|it| it.bytes.len() as u64)
-            .sum()
+        self.contents().bytes()
     }
 
     pub fn backup(&self) -> Contents {
@@ -120,7 +131,7 @@ impl MemoryDisk {
                 }
             }
             file.bytes.truncate(end);
-            (file.synced, file.is_listed) = (end, true);
+            (file.synced, file.synced_max, file.is_listed) = (end, None, true);
         }
     }
 }
@@ -176,7 +187,11 @@ impl Disk for MemoryDisk {
     }
 
     fn free_bytes(&self) -> u64 {
-        self.unless(&[DiskFault::Full]).map_or(0, |_| u64::MAX)
+        let contents = self.unless(&[DiskFault::Full]);
+        contents.map_or(0, |it| {
+            it.capacity
+                .map_or(u64::MAX, |max| max.saturating_sub(it.bytes()))
+        })
     }
 
     fn sync_directory(&self) -> io::Result<()> {
@@ -212,19 +227,37 @@ impl MemoryFile {
 
 impl File for MemoryFile {
     fn append(&self, bytes: &[u8]) -> io::Result<()> {
-        let (first, second) = bytes.split_at(bytes.len() / 2);
-        self.change(DiskFault::ReadOnly, |it| it.bytes.extend_from_slice(first))?;
-        self.change(DiskFault::Full, |it| it.bytes.extend_from_slice(second))
+        let free = usize::try_from(self.disk.free_bytes()).unwrap_or(usize::MAX);
+        let fitting = match self.disk.contents().fault {
+            Some(DiskFault::Full) => bytes.len() / 2,
+            _ => bytes.len().min(free),
+        };
+        self.change(DiskFault::ReadOnly, |it| {
+            it.bytes.extend_from_slice(&bytes[..fitting])
+        })?;
+        (fitting == bytes.len())
+            .then_some(())
+            .ok_or(io::ErrorKind::StorageFull.into())
     }
 
+    /// As in Linux, no later sync writes the bytes of a sync that has failed.
     fn sync(&self) -> io::Result<()> {
-        self.change(DiskFault::FailingSync, |it| it.synced = it.bytes.len())
+        let synced = self.change(DiskFault::FailingSync, |it| {
+            it.synced = it.synced_max.unwrap_or(usize::MAX).min(it.bytes.len());
+        });
+        if let (Err(_), Some(file)) = (&synced, self.disk.contents().files.get_mut(&self.name))
+            && file.synced < file.bytes.len()
+        {
+            file.synced_max = Some(file.synced);
+        }
+        synced
     }
 
     fn truncate(&self, bytes: u64) -> io::Result<()> {
         self.change(DiskFault::ReadOnly, |file| {
             file.bytes.truncate(bytes as usize);
             file.synced = file.synced.min(file.bytes.len());
+            file.synced_max = file.synced_max.filter(|it| *it < file.bytes.len());
         })
     }
 }

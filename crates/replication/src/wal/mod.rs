@@ -10,9 +10,11 @@ mod buffer;
 mod byte_patch;
 mod directory;
 mod disk;
+mod failure;
 mod fields;
 mod files;
 pub mod fuzzing;
+mod health;
 mod items;
 mod load;
 mod logged;
@@ -28,6 +30,7 @@ mod tests;
 mod tree_room;
 mod tree_writer;
 mod trees;
+mod unsynced;
 mod upkeep;
 mod writer;
 
@@ -47,6 +50,7 @@ pub use self::{
     directory::{Directory, DirectoryError},
     disk::{Disk, File},
     files::{check_access, discard, was_used},
+    health::{LogEpoch, LogFailed},
     load::{Ending, Loaded, inspect, load},
     logged::{Commit, Logged},
     memory_disk::{Contents, DiskFault, MemoryDisk},
@@ -59,6 +63,7 @@ pub use self::{
 };
 use self::{
     buffer::lock,
+    health::Condition,
     writer::{State, Writer},
 };
 use crate::{
@@ -68,12 +73,16 @@ use crate::{
     ring::{operator_commands::OperatorCommands, table::SavedSlot},
     slot_set::SlotSet,
     store::{ItemSink, Store},
-    telemetry::Metrics,
+    telemetry::{Metrics, RemovalReason},
+    version::Version,
     workers::Workers,
 };
 
 /// If changes have waited this long for a sync, the disk counts as stalled.
 const STALL_TIME: Duration = Duration::from_secs(3);
+
+/// Interval at which [`Wal::sync`] checks whether a WAL that has failed works again.
+const FAILURE_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The WAL of a node. Clones share it. The default is a node without a data directory, whose methods do nothing.
 #[derive(Clone, Default)]
@@ -174,20 +183,33 @@ impl Wal {
         (self.0.as_ref()).is_some_and(|it| it.policy == SyncPolicy::Batch)
     }
 
-    /// Completes when all items so far are synced, and the WAL has room.
+    /// Completes when all items so far are synced, and the WAL has room. After a failure, waits until the disk works again.
     pub fn sync(&self) -> BoxFuture<()> {
+        let (wal, appended) = (self.clone(), self.appended());
+        Box::pin(async move {
+            while let (Err(LogFailed), Some(shared)) = (wal.sync_to(appended).await, &wal.0) {
+                shared.writer.clock.sleep(FAILURE_POLL_INTERVAL).await;
+            }
+        })
+    }
+
+    /// Like [`sync`](Self::sync), but fails at once while the disk fails.
+    pub fn try_sync(&self) -> BoxFuture<Result<(), LogFailed>> {
         let (wal, appended) = (self.clone(), self.appended());
         Box::pin(async move { wal.sync_to(appended).await })
     }
 
-    /// Like [`sync`](Self::sync), for the items up to an earlier result of [`appended`](Self::appended).
-    pub async fn sync_to(&self, appended: u64) {
-        let Some(shared) = &self.0 else { return };
-        shared.writer.await_sync(appended).await;
+    /// Like [`try_sync`](Self::try_sync), for the items up to an earlier result of [`appended`](Self::appended).
+    ///
+    /// # Errors
+    /// [`LogFailed`]
+    pub async fn sync_to(&self, appended: u64) -> Result<(), LogFailed> {
+        let Some(shared) = &self.0 else { return Ok(()) };
+        shared.writer.await_sync(appended).await?;
         loop {
             let progress = shared.writer.progress.notified();
             if !shared.writer.is_crowded.load(SeqCst) {
-                return;
+                return Ok(());
             }
             progress.await;
         }
@@ -195,15 +217,17 @@ impl Wal {
 
     /// Completes when the states of these slots are synced, with all items before them. Await this before you send a slot state,
     /// because peers rely on it even after a power loss.
-    pub async fn sync_slots(&self, slots: &SlotSet) {
-        if let Some(shared) = &self.0 {
-            let end = slots
-                .iter()
-                .filter_map(|it| shared.slot_ends.get(usize::from(it.0)))
-                .map(|it| it.load(SeqCst))
-                .max();
-            shared.writer.await_sync(end.unwrap_or_default()).await;
-        }
+    ///
+    /// # Errors
+    /// [`LogFailed`]
+    pub async fn sync_slots(&self, slots: &SlotSet) -> Result<(), LogFailed> {
+        let Some(shared) = &self.0 else { return Ok(()) };
+        let end = slots
+            .iter()
+            .filter_map(|it| shared.slot_ends.get(usize::from(it.0)))
+            .map(|it| it.load(SeqCst))
+            .max();
+        shared.writer.await_sync(end.unwrap_or_default()).await
     }
 
     /// Whether the node has not decided yet if it uses the data of its directory. Meanwhile, it must not show that data to
@@ -224,14 +248,57 @@ impl Wal {
         shared.is_recovering.store(false, SeqCst);
     }
 
-    /// Whether a restart would find all data of the node.
+    /// Whether a restart would find all data that the node has acknowledged. After [`stop`](Self::stop), this data must be
+    /// synced.
     pub fn is_complete(&self) -> bool {
-        (self.0.as_ref()).is_some_and(|it| it.writer.output().is_complete())
+        self.0.as_ref().is_some_and(|shared| {
+            let output = shared.writer.output();
+            let has_failed_sync = matches!(&output.state, State::Open(it) if it.has_failed_sync);
+            output.is_complete() && !(output.has_stopped && has_failed_sync)
+        })
     }
 
-    /// Why the WAL was given up. `None` again when a new one is complete. Does not wait for the disk.
+    /// Why the WAL fails or lacks room. Does not wait for the disk.
     pub fn failure(&self) -> Option<String> {
-        lock(&self.0.as_ref()?.writer.failure).clone()
+        self.0.as_ref()?.writer.health.cause()
+    }
+
+    /// Whether the WAL fails or lacks room. Coordinators then begin no write whose quorum needs this node.
+    #[inline]
+    pub fn has_failure(&self) -> bool {
+        self.epoch().condition() != Condition::Working
+    }
+
+    /// Checks whether the node may change its store for a request or a peer.
+    ///
+    /// # Errors
+    /// The WAL fails, or has used up its room.
+    #[inline]
+    pub fn check_writable(&self) -> Result<(), LogFailed> {
+        (self.epoch().condition() < Condition::Full)
+            .then_some(())
+            .ok_or(LogFailed)
+    }
+
+    #[inline]
+    pub fn epoch(&self) -> LogEpoch {
+        (self.0.as_ref()).map_or_else(LogEpoch::default, |it| it.writer.health.epoch())
+    }
+
+    /// Whether the WAL may lack changes that were made since `epoch`. Take the epoch before
+    /// [`check_writable`](Self::check_writable), and call this after the write. If it is true, acknowledge nothing.
+    #[inline]
+    pub fn has_failed_since(&self, epoch: LogEpoch) -> bool {
+        let now = self.epoch();
+        now.condition() == Condition::Failing && now != epoch
+    }
+
+    /// Whether a record or promise with this version is only in memory, because the WAL fails.
+    #[inline]
+    pub fn lacks(&self, version: Version) -> bool {
+        let lacks =
+            |it: &Arc<Shared>| it.writer.is_blocked.load(SeqCst) && it.writer.buffer.has(version);
+        self.0.as_ref().is_some_and(lacks)
     }
 
     /// How long changes have waited for a sync, if the disk counts as stalled. Does not wait for the disk.
@@ -277,11 +344,11 @@ impl Wal {
         let close = move || {
             let mut output = writer.output();
             writer.write_buffer(&mut output);
-            if has_data && output.is_complete() {
+            if has_data {
                 output.retirement.keep(aside::LEFT);
             }
             writer.end(&mut output, State::Closed);
-            let retired = writer.retire(&mut output);
+            let retired = output.retirement.run(&*writer.disk, &writer.metrics);
             if let Err(error) = retired.and_then(|()| discard(&*writer.disk)) {
                 tracing::error!(%error, "cannot remove the log");
             }
@@ -293,7 +360,10 @@ impl Wal {
     pub async fn note_handed_over(&self) {
         let Some(shared) = &self.0 else { return };
         let writer = Arc::clone(&shared.writer);
-        let delete = move || writer.output().retirement.delete_redundant(&*writer.disk);
+        let delete = move || {
+            let retirement = &mut writer.output().retirement;
+            retirement.delete_redundant(&*writer.disk, &writer.metrics, RemovalReason::HandedOver);
+        };
         disk::run(&*shared.writer.disk, delete).await;
     }
 

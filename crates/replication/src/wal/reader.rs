@@ -12,7 +12,7 @@ use super::{
 };
 
 /// No segment is longer, in bytes. The limit protects a node from a large file that only has the name of a segment.
-const SEGMENT_BYTES_MAX: u64 = 1 << 30;
+pub(super) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
@@ -134,6 +134,11 @@ pub(super) fn read(
         }),
         (false, _) => Ok(Some(Segments { headers, end, tail })),
     }
+}
+
+/// Whether the bytes are a header and whole frames.
+pub(super) fn is_intact(segment: &[u8], start: u64) -> bool {
+    parse(segment, start, &mut 0).2.is_none()
 }
 
 /// Returns the header, the items of each valid frame, and why the rest is invalid. Sets `valid` to the number of valid

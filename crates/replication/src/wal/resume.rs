@@ -5,9 +5,10 @@ use std::{io, sync::Arc, sync::atomic::Ordering::SeqCst};
 use shard_cache_membership::identity::BootId;
 
 use super::{
-    Header, Loaded, Wal, aside,
+    Header, Loaded, LogFailed, Wal, aside,
     buffer::lock,
     disk::{self, Disk},
+    failure::is_full,
     files::Files,
     items,
     segment::FRAME_HEADER_BYTES,
@@ -36,7 +37,7 @@ impl Wal {
     /// Continues the WAL that was loaded. If `boot_id` is a new one, call [`Loaded::prepare_successor`] first.
     ///
     /// # Errors
-    /// If the disk fails. The log stays intact, and the node must not start.
+    /// If the disk fails, or is too full for a successor. The log stays intact, and the node must not start.
     pub fn resume(&self, loaded: &Loaded, boot_id: BootId) -> BoxFuture<io::Result<()>> {
         let Some(shared) = self.0.clone() else {
             return Box::pin(std::future::ready(Ok(())));
@@ -61,8 +62,12 @@ impl Wal {
                 is_recovering: true,
                 ..writer.header(&output.identity, false)
             };
-            let resumed = match succession {
-                None => Files::resume(disk, &header, (&segments, schedule)),
+            let mut files = Files::resume(disk, (&segments, schedule))?;
+            let full = match succession {
+                None => match files.reopen(disk, &header) {
+                    Err(error) if !is_full(&error) => return Err(error),
+                    reopened => reopened.err(),
+                },
                 Some(frame) => {
                     // Until the frame is synced, the WAL must look as after a power loss of the former boot id.
                     let former = Header {
@@ -70,17 +75,21 @@ impl Wal {
                         machine_boot: String::new(),
                         ..header.clone()
                     };
-                    let resumed = Files::resume(disk, &former, (&segments, schedule));
-                    resumed.and_then(|mut files| {
-                        succeed(&mut files, disk, frame, &header).map(|()| files)
-                    })
+                    files.reopen(disk, &former)?;
+                    succeed(&mut files, disk, frame, &header)?;
+                    None
                 }
             };
-            output.state = State::Open(resumed?);
+            output.state = State::Open(files);
             writer.durable_mark.store(served_end, SeqCst);
-            if is_outdated {
-                output.retirement.keep(aside::REPLACED);
-                writer.begin(&mut output, false);
+            match (full, is_outdated) {
+                (None, false) => {}
+                (None, true) => {
+                    output.retirement.keep(aside::REPLACED);
+                    writer.begin(&mut output, false);
+                }
+                (Some(error), false) => writer.fail(&mut output, &error),
+                (Some(error), true) => writer.fail_with_gap(&mut output, &error),
             }
             Ok(())
         })
@@ -106,9 +115,12 @@ impl Wal {
             };
             let header = recovering(&output.identity);
             if let State::Open(files) = &mut output.state {
-                let begun = files.begin_segment(disk, &former);
+                let begun = match output.failure {
+                    None => files.begin_segment(disk, &former),
+                    Some(_) => Err(io::Error::other(LogFailed)),
+                };
                 if let Err(error) = begun.and_then(|()| succeed(files, disk, frame, &header)) {
-                    writer.fail(output, &error);
+                    writer.fail_with_gap(output, &error);
                 }
             }
         };

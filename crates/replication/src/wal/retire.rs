@@ -1,16 +1,18 @@
 //! Removes the segments of a WAL that has ended: sets them aside if they have data, and deletes them otherwise.
 
-use std::{
-    io::{self, ErrorKind},
-    time::Duration,
-};
+use std::{io, time::Duration};
 
 use super::{
     aside::{self, AsideLog},
     disk::Disk,
     files,
+    reader::segment_starts,
 };
-use crate::{clock::Monotonic, telemetry::Metrics};
+use crate::{
+    clock::Monotonic,
+    removal::{Removed, remove},
+    telemetry::{Metrics, RemovalReason},
+};
 
 /// Interval at which the node measures the logs that are set aside, because an operator may delete them.
 const MEASURE_INTERVAL: Duration = Duration::from_secs(60);
@@ -35,60 +37,41 @@ impl Retirement {
         self.redundant = None;
     }
 
-    /// Leaves the directory without a log. `bytes_max` limits the logs that are set aside.
-    pub(super) fn run(&mut self, disk: &dyn Disk, bytes_max: u64) -> io::Result<()> {
-        if let Some(reason) = self.reason {
-            let is_full = |error: &io::Error| {
-                matches!(
-                    error.kind(),
-                    ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-                )
-            };
-            match aside::set_aside(disk, reason) {
-                Ok(None) => {}
-                Ok(Some(number)) => {
-                    tracing::warn!(
-                        number,
-                        reason,
-                        "set the log aside: `shard-cache data list DIR` shows it, and `data restore` brings it back"
-                    );
-                    self.redundant =
-                        matches!(reason, aside::FAILED | aside::LEFT).then_some(number);
-                    self.measure_at = Monotonic::ZERO;
-                    if let Err(error) = aside::trim(disk, bytes_max) {
-                        tracing::error!(%error, "cannot delete old logs that were set aside");
-                    }
-                }
-                // The node continues to serve, so a restart on these segments would bring old values back.
-                Err(error) if reason == aside::FAILED && is_full(&error) => {
-                    tracing::error!(%error, "cannot set the failed log aside: deleting it");
-                }
-                Err(error) => return Err(error),
-            }
+    /// Leaves the directory without a log. Deletes only segments that have no data, or that no start could load.
+    pub(super) fn run(&mut self, disk: &dyn Disk, metrics: &Metrics) -> io::Result<()> {
+        if let Some(reason) = self.reason
+            && let Some(number) = aside::set_aside(disk, reason)?
+        {
+            tracing::warn!(
+                number,
+                reason,
+                "set the log aside: `shard-cache data list DIR` shows it, and `data restore` brings it back"
+            );
+            self.redundant = matches!(reason, aside::FAILED | aside::LEFT).then_some(number);
+            self.measure_at = Monotonic::ZERO;
         }
-        files::remove_segments(disk)?;
+        let delete = || files::remove_segments(disk);
+        match segment_starts(disk)?.is_empty() {
+            true => delete()?,
+            false => remove(metrics, Removed::Log, RemovalReason::Replaced, delete)?,
+        }
         aside::finish_moves(disk)?;
         self.reason = None;
         Ok(())
     }
 
-    /// Deletes the failed log of this process if a new one for `live` bytes of data fits only without it.
-    pub(super) fn make_room(&mut self, disk: &dyn Disk, live: u64, bytes_max: u64) {
-        let Some(log) = self.redundant_log(disk) else {
-            return;
-        };
-        let room = disk.free_bytes().min(bytes_max.saturating_sub(log.bytes));
-        if room < live / 2 * 3 && room + log.bytes >= live {
-            self.delete_redundant(disk);
-        }
-    }
-
     /// Deletes the log that this process has set aside, because a new log or other nodes have all of its data.
-    pub(super) fn delete_redundant(&mut self, disk: &dyn Disk) {
+    pub(super) fn delete_redundant(
+        &mut self,
+        disk: &dyn Disk,
+        metrics: &Metrics,
+        reason: RemovalReason,
+    ) {
         if self.redundant.is_none() {
             return;
         }
-        if let Some(Err(error)) = self.redundant_log(disk).map(|it| it.delete(disk)) {
+        let delete = |log: AsideLog| remove(metrics, Removed::Log, reason, || log.delete(disk));
+        if let Some(Err(error)) = self.redundant_log(disk).map(delete) {
             tracing::error!(%error, "cannot delete a log that was set aside");
         }
         (self.redundant, self.measure_at) = (None, Monotonic::ZERO);

@@ -1,6 +1,7 @@
 //! Writes a WAL to a disk in memory, and loads it into another store.
 
 mod aside;
+mod failures;
 mod faults;
 mod format;
 mod streams;

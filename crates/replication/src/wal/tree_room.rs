@@ -3,7 +3,7 @@
 
 use std::{sync::atomic::Ordering::SeqCst, time::Duration};
 
-use super::{Shared, buffer::lock, writer::State};
+use super::{Shared, buffer::lock, health::Condition, writer::State};
 use crate::{clock::Monotonic, key::Slot};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -16,7 +16,7 @@ impl Shared {
     /// Waits until the log has room for a tree of this size. If it has none, rewrites the log once, and then gives up.
     pub(super) async fn await_room(&self, bytes: u64) {
         let (writer, mut end) = (&self.writer, None);
-        loop {
+        while writer.health.condition() == Condition::Working {
             if let Some(mut output) = writer.idle_output() {
                 let State::Open(files) = &mut output.state else {
                     return;

@@ -13,7 +13,7 @@ use super::{
     disk,
     items::{self, Base},
     trees::LoggedTree,
-    writer::Writer,
+    writer::{Writer, new_version},
 };
 use crate::{
     key::Key,
@@ -33,16 +33,20 @@ impl Writer {
         base: Option<(Version, Value)>,
     ) {
         let changes = self.changes_of(item, value, base);
-        self.put(|out| put_value(out, item, changes.as_ref()));
+        self.put_change([item.version], |out| put_value(out, item, changes.as_ref()));
     }
 
     /// See [`ItemSink::append_together`](crate::store::ItemSink::append_together).
     pub(super) fn put_together(&self, changes: Vec<LoggedChange<'_>>) {
-        let mut encoded = Vec::new();
+        let (mut encoded, mut versions) = (Vec::new(), Vec::new());
         for change in changes {
             match change {
-                LoggedChange::Small(item) => items::put_item(&mut encoded, &item),
+                LoggedChange::Small(item) => {
+                    versions.extend(new_version(&item));
+                    items::put_item(&mut encoded, &item);
+                }
                 LoggedChange::Large(item, value, base) => {
+                    versions.push(item.version);
                     put_value(
                         &mut encoded,
                         item,
@@ -51,7 +55,7 @@ impl Writer {
                 }
             }
         }
-        self.put(|out| out.append(&mut encoded));
+        self.put_change(versions, |out| out.append(&mut encoded));
     }
 
     /// The base and the changes from which a restore computes a value. `None` if the log needs the whole flat value.
@@ -136,6 +140,7 @@ impl Wal {
         lock(&writer.trees.pending).push(Arc::downgrade(&parts.logged));
         drop(turn);
         while parts.rest.is_some() {
+            self.check_writable().ok()?;
             let owned = Arc::clone(writer);
             let write = move || {
                 parts.append(&owned.trees, &owned.buffer);

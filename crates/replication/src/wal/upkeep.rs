@@ -8,7 +8,9 @@ use std::{
 use super::{
     Shared,
     buffer::lock,
-    disk, items,
+    disk,
+    health::Condition,
+    items,
     schedule::SizeLimit,
     segment::HEADER_BYTES_MAX,
     trees::PartWriter,
@@ -18,6 +20,7 @@ use crate::{
     config::SyncPolicy,
     key::Slot,
     store::{ENTRY_OVERHEAD_BYTES, Item, ItemSink as _, Store, TOMBSTONE_OVERHEAD_BYTES},
+    telemetry::RemovalReason,
 };
 
 const SYNC_INTERVAL: Duration = Duration::from_secs(1);
@@ -29,8 +32,6 @@ const TICK: Duration = Duration::from_millis(100);
 const SLICE_BYTES: u64 = 256 << 10;
 const SLICE_PARTS: usize = 256;
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
-/// Time from a failure to the next attempt to write a WAL.
-const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 /// If the oldest segment has this age, the WAL is rewritten, so that deleted data leaves the disk within a day.
 const SEGMENT_AGE_MAX_MILLIS: u64 = 23 * 3600 * 1000;
 /// The usual size of the state, the bounds and the checkpoint item of a slot, in bytes.
@@ -63,9 +64,9 @@ impl Shared {
             }
             let began = writer.clock.monotonic();
             next = began + SYNC_INTERVAL;
-            if writer.synced.load(SeqCst) < writer.buffer.appended()
-                || writer.is_crowded.load(SeqCst)
-            {
+            let is_due = writer.synced.load(SeqCst) < writer.buffer.appended()
+                || writer.is_crowded.load(SeqCst);
+            if is_due && !writer.is_blocked.load(SeqCst) {
                 self.sync_now().await;
                 let took = writer.clock.monotonic().saturating_sub(began);
                 writer.metrics.persistence_sync_duration.observe(took);
@@ -106,7 +107,7 @@ impl Shared {
             if let Some(output) = writer.idle_output() {
                 let bytes = match &output.state {
                     State::Open(files) => files.end - files.start,
-                    State::Loading { .. } | State::Failed(_) | State::Closed => 0,
+                    State::Loading { .. } | State::Missing | State::Closed => 0,
                 };
                 metrics.persistence_bytes.set(bytes.cast_signed());
             }
@@ -137,8 +138,12 @@ impl Shared {
         let (writer, live) = (&self.writer, self.live_bytes(store));
         writer.trees.live_bytes.store(live, SeqCst);
         writer.write();
+        let is_blocked = || writer.is_blocked.load(SeqCst);
+        if is_blocked() {
+            writer.retry(live);
+        }
         let is_due = !self.is_recovering.load(SeqCst) && self.plan(&mut writer.output(), live);
-        let is_due = is_due || lock(&self.checkpoint).is_some();
+        let is_due = (is_due || lock(&self.checkpoint).is_some()) && !is_blocked();
         let until = writer.buffer.appended() + SLICE_BYTES.min(writer.limit.segment_bytes(live));
         for _ in (0..SLICE_PARTS).take_while(|_| is_due && writer.buffer.appended() < until) {
             let running = lock(&self.checkpoint).take();
@@ -165,32 +170,37 @@ impl Shared {
             .limit
             .max
             .saturating_sub(writer.trees.largest.load(SeqCst).min(live / 4));
-        let limit = SizeLimit {
+        let configured = SizeLimit {
             max,
             ..writer.limit
         };
         let now = writer.clock.now();
-        match output.state {
-            State::Open(_) if !limit.fits(live) => {
-                writer.fail(output, &writer.too_small(live / 2 * 3))
-            }
-            State::Failed(since) if now.monotonic >= since + RETRY_INTERVAL && limit.fits(live) => {
-                output.retirement.make_room(&*writer.disk, live, limit.max);
-                writer.begin(output, false);
-            }
-            // The disk may have been read-only at the failure. Until the old WAL is set aside, only peers can reject it.
-            State::Failed(_) => drop(writer.retire(output)),
-            _ => {}
-        }
         (output.retirement).measure(&*writer.disk, &writer.metrics, now.monotonic);
-        output.segment_bytes = limit.segment_bytes(live);
-        let State::Open(files) = &mut output.state else {
+        output.room.free_bytes = writer.disk.free_bytes();
+        output.room.needed_bytes = (!configured.fits(live)).then_some(live / 2 * 3);
+        writer.update_condition(output);
+        let (State::Open(files), None) = (&mut output.state, output.failure) else {
             return false;
         };
+        // If checkpoints can keep the WAL within a smaller volume, its size is the limit.
+        let size = files.end - files.start;
+        let volume = size.saturating_add(output.room.free_bytes);
+        let of_volume = SizeLimit {
+            max: max.min(volume),
+            ..configured
+        };
+        let has_room = of_volume.fits(live) && files.schedule.peak(files.end, live) <= volume;
+        let limit = if has_room { of_volume } else { configured };
+        output.segment_bytes = limit.segment_bytes(live);
+        let may_write = has_room
+            || matches!(
+                writer.health.condition(),
+                Condition::Working | Condition::Failing
+            );
         let needed_from = files.schedule.needed_from();
         let has_obsolete = files.has_obsolete_segment(needed_from);
         let is_old = now.wall_millis > files.oldest_millis() + SEGMENT_AGE_MAX_MILLIS;
-        if is_old && !has_obsolete && !files.schedule.is_rewriting() {
+        if is_old && may_write && !has_obsolete && !files.schedule.is_rewriting() {
             files.schedule.rewrite_before(files.end);
             let header = writer.header(&output.identity, false);
             if let Err(error) = files.begin_segment(&*writer.disk, &header) {
@@ -198,15 +208,15 @@ impl Shared {
                 return false;
             }
         }
-        if files.is_complete() && writer.metrics.persistence_failed.set(0) == 1 {
-            *lock(&writer.failure) = None;
-            tracing::info!("the log is complete again");
-        }
         if files.is_durable {
-            output.retirement.delete_redundant(&*writer.disk);
+            (output.retirement).delete_redundant(
+                &*writer.disk,
+                &writer.metrics,
+                RemovalReason::Replaced,
+            );
         }
-        let size = files.end - files.start;
-        let is_crowded = size.max(files.schedule.peak(files.end, live)) > limit.crowded();
+        let is_crowded =
+            may_write && size.max(files.schedule.peak(files.end, live)) > limit.crowded();
         if writer.is_crowded.swap(is_crowded, SeqCst) && !is_crowded {
             writer.progress.notify_waiters();
         }
@@ -216,7 +226,7 @@ impl Shared {
             writer.sync_wanted.notify_one();
         }
         let awaits_deletion = size > limit.crowded() && (has_obsolete || files.is_deleting());
-        !awaits_deletion && files.schedule.is_due(files.end, live, limit)
+        may_write && !awaits_deletion && files.schedule.is_due(files.end, live, limit)
     }
 
     /// The pause before the next checkpoint, if it cannot begin now. A part with large values may not fit into the WAL. It

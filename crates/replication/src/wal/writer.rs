@@ -1,4 +1,4 @@
-//! Writes the buffer to the segments, and gives the WAL up if the disk fails.
+//! Writes the buffer to the segments. [`failure`](super::failure) takes over if the disk fails.
 //!
 //! The thread that is about to send a reply calls `write` itself, for all items so far. A separate writer thread would
 //! cost each reply two context switches, which take longer than a write to the page cache.
@@ -16,10 +16,11 @@ use std::{
 use tokio::sync::Notify;
 
 use super::{
-    aside,
-    buffer::{Buffer, lock},
+    buffer::{Buffer, Frame, lock},
     disk::Disk,
+    failure::{Failure, Room},
     files::Files,
+    health::{Condition, Health, LogFailed},
     items::{self, Base},
     retire::Retirement,
     schedule::SizeLimit,
@@ -27,7 +28,7 @@ use super::{
     trees::Trees,
 };
 use crate::{
-    clock::{Clock, Monotonic},
+    clock::Clock,
     ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Item, ItemSink, LoggedChange, Value, ValueItem},
     telemetry::{Metrics, WalSource},
@@ -37,8 +38,8 @@ use crate::{
 
 /// An append that leaves more bytes in the buffer writes it.
 const BUFFER_BYTES_MAX: usize = 1 << 20;
-/// The evictions of a restore wait in the buffer. If they have more bytes, the node rewrites the WAL instead.
-const RESTORE_BYTES_MAX: usize = 64 << 20;
+/// Items wait in the buffer during a restore or a failure. If they have more bytes, the node rewrites the WAL instead.
+pub(super) const UNWRITTEN_BYTES_MAX: usize = 64 << 20;
 
 pub(super) enum State {
     /// The files are still those of the previous process. `is_outdated` means that items were dropped.
@@ -46,8 +47,8 @@ pub(super) enum State {
         is_outdated: bool,
     },
     Open(Files),
-    /// The WAL was given up at this time. The node continues in memory.
-    Failed(Monotonic),
+    /// A new WAL could not be begun.
+    Missing,
     /// The node leaves the cluster.
     Closed,
 }
@@ -63,16 +64,18 @@ pub(super) struct Output {
     /// Whether the node has recorded its graceful stop. Each later frame repeats that record, and is synced at once.
     pub(super) has_stopped: bool,
     pub(super) retirement: Retirement,
-    spare: Vec<u8>,
+    pub(super) failure: Option<Failure>,
+    pub(super) room: Room,
+    spare: Frame,
 }
 
 impl Output {
-    /// Whether a restart would find all data of the node.
+    /// Whether a restart would find all data that the node has acknowledged.
     pub(super) fn is_complete(&self) -> bool {
         match &self.state {
             State::Open(files) => files.is_complete(),
             State::Loading { .. } => true,
-            State::Failed(_) | State::Closed => false,
+            State::Missing | State::Closed => false,
         }
     }
 }
@@ -86,7 +89,7 @@ pub(super) struct Writer {
     pub(super) buffer: Buffer,
     pub(super) trees: Trees,
     output: Mutex<Output>,
-    syncing: Mutex<()>,
+    pub(super) syncing: Mutex<()>,
     /// The appended bytes that need no further write, and those that need no further sync.
     pub(super) written: AtomicU64,
     pub(super) synced: AtomicU64,
@@ -96,8 +99,9 @@ pub(super) struct Writer {
     pub(super) durable_mark: AtomicU64,
     /// Whether writes must wait, because the WAL is near its limit.
     pub(super) is_crowded: AtomicBool,
-    /// The cause of the last failure, until a new WAL is complete. Never locked during a system call.
-    pub(super) failure: Mutex<Option<String>>,
+    /// Whether the output has a failure.
+    pub(super) is_blocked: AtomicBool,
+    pub(super) health: Health,
     /// Notifies the tasks that wait for a sync or for room.
     pub(super) progress: Notify,
     pub(super) sync_wanted: Notify,
@@ -127,7 +131,9 @@ impl Writer {
                 is_resuming: false,
                 has_stopped: false,
                 retirement: Retirement::default(),
-                spare: Vec::new(),
+                failure: None,
+                room: Room::UNMEASURED,
+                spare: Frame::default(),
             }),
             syncing: Mutex::default(),
             written: AtomicU64::new(0),
@@ -135,7 +141,8 @@ impl Writer {
             checkpoint_bytes: AtomicU64::new(0),
             durable_mark: AtomicU64::new(0),
             is_crowded: AtomicBool::new(false),
-            failure: Mutex::default(),
+            is_blocked: AtomicBool::new(false),
+            health: Health::default(),
             progress: Notify::new(),
             sync_wanted: Notify::new(),
             checkpoint_wanted: Notify::new(),
@@ -153,7 +160,17 @@ impl Writer {
 
     #[inline]
     pub(super) fn put(&self, put: impl FnOnce(&mut Vec<u8>)) {
-        if self.buffer.append(put) > BUFFER_BYTES_MAX {
+        self.put_change(None, put);
+    }
+
+    /// As [`Self::put`], for new records or promises with these versions.
+    #[inline]
+    pub(super) fn put_change(
+        &self,
+        versions: impl IntoIterator<Item = Version>,
+        put: impl FnOnce(&mut Vec<u8>),
+    ) {
+        if self.buffer.append_change(versions, put) > BUFFER_BYTES_MAX {
             self.write();
         }
     }
@@ -172,10 +189,10 @@ impl Writer {
         self.written.load(SeqCst) < self.buffer.appended()
     }
 
-    /// Returns when all items that were appended before the call are written, or the WAL was given up.
+    /// Returns when all items that were appended before the call are written, or the WAL is failing.
     pub(super) fn write(&self) {
         let wanted = self.buffer.appended();
-        if self.written.load(SeqCst) < wanted {
+        if self.written.load(SeqCst) < wanted && !self.is_blocked.load(SeqCst) {
             let mut output = self.output();
             if self.written.load(SeqCst) < wanted {
                 self.write_buffer(&mut output);
@@ -185,24 +202,36 @@ impl Writer {
 
     pub(super) fn write_buffer(&self, output: &mut Output) {
         if let State::Loading { is_outdated } = &mut output.state {
-            *is_outdated |= self.buffer.len() > RESTORE_BYTES_MAX;
+            *is_outdated |= self.buffer.len() > UNWRITTEN_BYTES_MAX;
             if !*is_outdated {
                 return;
             }
         }
-        let appended = self.buffer.take(&mut output.spare);
-        if let Err(error) = self.write_frame(output) {
+        if output.failure.is_none()
+            && let Err(error) = self.write_items(output)
+        {
             self.fail(output, &error);
         }
-        if !matches!(output.state, State::Open(_)) {
-            self.synced.fetch_max(appended, SeqCst);
-            self.progress.notify_waiters();
+    }
+
+    /// Writes the items of the buffer. They stay in it if the write fails.
+    pub(super) fn write_items(&self, output: &mut Output) -> io::Result<()> {
+        let appended = self.buffer.take(&mut output.spare);
+        (self.write_frame(output)).inspect_err(|_| self.buffer.put_back(&mut output.spare))?;
+        match &mut output.state {
+            State::Open(files) if output.has_stopped => files.sync(&*self.disk)?,
+            State::Open(_) => {}
+            State::Loading { .. } | State::Missing | State::Closed => {
+                self.synced.fetch_max(appended, SeqCst);
+                self.progress.notify_waiters();
+            }
         }
         self.written.store(appended, SeqCst);
+        Ok(())
     }
 
     fn write_frame(&self, output: &mut Output) -> io::Result<()> {
-        let (State::Open(files), frame) = (&mut output.state, &mut output.spare) else {
+        let (State::Open(files), frame) = (&mut output.state, &mut output.spare.bytes) else {
             return Ok(());
         };
         if frame.len() == FRAME_HEADER_BYTES {
@@ -213,19 +242,22 @@ impl Writer {
         }
         let bytes = frame.len() as u64;
         let size = files.end - files.start + bytes;
-        if size + super::segment::HEADER_BYTES_MAX > self.limit.max {
+        if size + super::segment::HEADER_BYTES_MAX > self.limit.max && !output.room.may_exceed_limit
+        {
             return Err(self.too_small(size));
         }
-        if size > self.limit.crowded() && !self.is_crowded.swap(true, SeqCst) {
+        if size > self.limit.crowded()
+            && output.room.needed_bytes.is_none()
+            && !self.is_crowded.swap(true, SeqCst)
+        {
             self.checkpoint_wanted.notify_one();
         }
         if files.end - files.last_start() >= output.segment_bytes && !output.is_resuming {
             files.begin_segment(&*self.disk, &self.header(&output.identity, false))?;
         }
         files.append(frame)?;
-        if output.has_stopped {
-            files.begin_sync(0).run(&*self.disk)?;
-        }
+        output.room.free_bytes = output.room.free_bytes.saturating_sub(bytes);
+        self.update_condition(output);
         let checkpoints = self.checkpoint_bytes.load(SeqCst).min(bytes);
         let written = &self.metrics.persistence_written_bytes;
         if checkpoints > 0 {
@@ -254,12 +286,15 @@ impl Writer {
         }
     }
 
-    /// Completes when `appended` bytes are synced, or the WAL was given up.
-    pub(super) async fn await_sync(&self, appended: u64) {
+    /// Completes when `appended` bytes are synced. Fails at once while the disk fails.
+    pub(super) async fn await_sync(&self, appended: u64) -> Result<(), LogFailed> {
         loop {
             let progress = self.progress.notified();
             if self.synced.load(SeqCst) >= appended {
-                return;
+                return Ok(());
+            }
+            if self.is_blocked.load(SeqCst) {
+                return Err(LogFailed);
             }
             self.sync_wanted.notify_one();
             progress.await;
@@ -269,17 +304,18 @@ impl Writer {
     /// Writes and syncs all items, and deletes obsolete segments.
     pub(super) fn sync(&self) {
         let _syncing = lock(&self.syncing);
-        let mut output = self.output();
-        self.write_buffer(&mut output);
+        let mut guard = self.output();
+        let output = &mut *guard;
+        self.write_buffer(output);
         let (generation, written) = (output.generation, self.written.load(SeqCst));
         // A segment counts towards the durable mark only when the end of its recovery is synced too.
         let is_serving = !output.is_resuming;
-        let State::Open(files) = &mut output.state else {
+        let (State::Open(files), None) = (&mut output.state, output.failure) else {
             return;
         };
         let is_complete = files.is_complete();
         let job = files.begin_sync(files.schedule.needed_from());
-        drop(output);
+        drop(guard);
         let result = job.run(&*self.disk);
         let mut output = self.output();
         let is_current = output.generation == generation;
@@ -292,9 +328,10 @@ impl Writer {
                         self.durable_mark.fetch_max(files.synced, SeqCst);
                     }
                 }
-                // Linux drops the pages that it could not write, and the next sync succeeds (Rebello et al., "Can
-                // applications recover from fsync failures?", ATC 2020). So the WAL must not be used again.
-                Err(error) => self.fail(&mut output, &error),
+                Err(error) => {
+                    files.undo_sync(job);
+                    return self.fail(&mut output, &error);
+                }
             }
         }
         self.synced.fetch_max(written, SeqCst);
@@ -308,33 +345,13 @@ impl Writer {
             self.durable_mark.fetch_max(mark, SeqCst);
         }
         output.generation += 1;
+        self.unblock(output);
+        if matches!(output.state, State::Closed) {
+            self.health.set(Condition::Working, None, &self.metrics);
+        }
         self.is_crowded.store(false, SeqCst);
         self.synced.fetch_max(self.buffer.appended(), SeqCst);
         self.progress.notify_waiters();
-    }
-
-    /// Removes the segments of a WAL that has ended. See [`Retirement`].
-    pub(super) fn retire(&self, output: &mut Output) -> io::Result<()> {
-        output.retirement.run(&*self.disk, self.limit.max)
-    }
-
-    /// Gives the WAL up, and sets it aside if possible.
-    pub(super) fn fail(&self, output: &mut Output, error: &io::Error) {
-        if matches!(&output.state, State::Open(files) if files.is_complete()) {
-            output.retirement.keep(aside::FAILED);
-        }
-        self.end(output, State::Failed(self.clock.monotonic()));
-        *lock(&self.failure) = Some(error.to_string());
-        let is_removed = self.retire(output).is_ok();
-        // Otherwise a power loss could bring the segments back.
-        let _fails_on_a_broken_disk = self.disk.sync_directory();
-        if self.metrics.persistence_failed.set(1) == 0 {
-            tracing::error!(
-                %error,
-                is_removed,
-                "cannot write the log: continuing in memory, and a restart would begin empty"
-            );
-        }
     }
 
     /// Replaces the WAL by a new one. Unless the node has no data, it is incomplete until each part has a checkpoint.
@@ -347,18 +364,34 @@ impl Writer {
         self.trees.forget(|_| true);
         let header = self.header(&output.identity, starts_empty);
         let start = self.durable_mark.load(SeqCst).max(1);
-        let retired = self.retire(output);
+        let retired = output.retirement.run(&*self.disk, &self.metrics);
         match retired.and_then(|()| Files::create(&*self.disk, &header, start)) {
             Ok(files) => output.state = State::Open(files),
-            Err(error) => self.fail(output, &error),
+            Err(error) => {
+                output.state = State::Missing;
+                self.fail_with_gap(output, &error);
+            }
         }
         self.checkpoint_wanted.notify_one();
     }
 }
 
+/// The version of an item, if it is a new record or a promise.
+#[inline]
+pub(super) const fn new_version(item: &Item<'_>) -> Option<Version> {
+    match item {
+        Item::Value(_) | Item::Tombstone(..) | Item::Promise(..) => item.version(),
+        Item::Ghost(_)
+        | Item::Discard(_)
+        | Item::Bound(..)
+        | Item::DropSlot(_)
+        | Item::Flush(..) => None,
+    }
+}
+
 impl ItemSink for Writer {
     fn append(&self, item: Item<'_>) {
-        self.put(|out| items::put_item(out, &item));
+        self.put_change(new_version(&item), |out| items::put_item(out, &item));
     }
 
     fn append_large(&self, item: ValueItem<'_>, value: &Value, base: Option<(Version, Value)>) {
@@ -370,7 +403,9 @@ impl ItemSink for Writer {
     }
 
     fn append_changes(&self, item: ValueItem<'_>, base: Version) {
-        self.put(|out| items::put_changes(out, &item, Base::Stored(base)));
+        self.put_change([item.version], |out| {
+            items::put_changes(out, &item, Base::Stored(base))
+        });
     }
 
     fn append_checkpoint_tree(&self, item: ValueItem<'_>, tree: &Tree) {

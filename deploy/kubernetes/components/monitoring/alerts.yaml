@@ -280,7 +280,7 @@ spec:
           labels: {severity: ticket}
           annotations:
             summary: "{{ $labels.instance }} cannot write its log"
-            description: The node continues in memory. After a restart, it would be empty.
+            description: The node counts towards no write quorum until its disk works again.
             runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#persistencefailed
 
         - alert: PersistenceUnsynced

@@ -43,6 +43,7 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
+        self.check_logs(key, options)?;
         if !self.writes_once(options) {
             if self.fences.holds_up(key) && self.is_at_most_once(options) {
                 let queued = self.write_queued(key, (body, ttl), None, options, recorder);
@@ -94,7 +95,9 @@ impl Coordinator {
         placement: &Placement,
     ) -> bool {
         let vote = snapshot.vote(placement.slot, placement.configuration.id());
-        vote.is_some_and(|it| it.is_full) && self.policy.cover_of(placement.owner_count()) == 2
+        vote.is_some_and(|it| it.is_full)
+            && self.policy.cover_of(placement.owner_count()) == 2
+            && self.wal.check_writable().is_ok()
     }
 
     /// Sends the write to the owners once. Stamps it first, unless it has a valid version.

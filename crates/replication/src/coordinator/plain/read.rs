@@ -173,6 +173,9 @@ pub(super) enum Resolution {
     /// Owners rejected the write-back, because they have promised an atomic update to store nothing below a newer
     /// version. That update may have been computed without the version that this read found. Ask the owners again.
     Superseded,
+    /// Only these owners have the newest version, and failed logs prevent its write-back. Its write is not acknowledged, so
+    /// a quorum of the other owners may answer.
+    Unconfirmed(OwnerSet),
     Reconfigured,
 }
 
@@ -196,7 +199,7 @@ impl Coordinator {
         }
         self.hedges.earn(1);
         let (mut attempts, mut superseded, mut waits) = (0, 0, 0);
-        let mut is_near_transaction = false;
+        let (mut is_near_transaction, mut excluded) = (false, OwnerSet::NONE);
         loop {
             attempts += 1;
             recorder.attempt();
@@ -216,6 +219,7 @@ impl Coordinator {
                 options.detail == Detail::WithTransactions && !is_near_transaction;
             let attempt = Attempt {
                 function: plan.function,
+                excluded,
                 avoids_transactions,
                 ..Attempt::new(&placement, key, options, recorder)
             };
@@ -263,6 +267,10 @@ impl Coordinator {
                         }
                         Resolution::Superseded => {
                             return self.read_settled(key, plan, options).await;
+                        }
+                        Resolution::Unconfirmed(holders) => {
+                            excluded = holders;
+                            continue;
                         }
                         Resolution::Reconfigured => read_timeout(answered, requirement),
                     }
@@ -468,6 +476,13 @@ impl Coordinator {
                 Some(WriteOutcome::Acknowledged) => {}
                 Some(WriteOutcome::Reconfigured) => return Ok(Resolution::Reconfigured),
                 Some(WriteOutcome::Superseded { .. }) => return Ok(Resolution::Superseded),
+                Some(WriteOutcome::Hopeless)
+                    if attempt.excluded == OwnerSet::NONE
+                        && attempt.holders != OwnerSet::NONE
+                        && self.has_failed_logs() =>
+                {
+                    return Ok(Resolution::Unconfirmed(attempt.holders));
+                }
                 Some(WriteOutcome::Open | WriteOutcome::Hopeless) | None => {
                     let requirement =
                         self.requirement(placement, options, self.policy.write_quorum);
@@ -843,6 +858,9 @@ impl Coordinator {
         let Some(owner) = placement.configuration.owners().get(usize::from(position)) else {
             return;
         };
+        if attempt.excluded.contains(position) {
+            return handle.not_sent(position);
+        }
         let (projection, function) = match attempt.function {
             _ if owner.node_id == self.own => (projection.for_local_copy(), None),
             // Large arguments do not fit into a message.

@@ -294,10 +294,11 @@ impl SingleOwner<'_> {
 
 impl Coordinator {
     /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
-    /// first request, has other owners, or if the deadline has passed.
+    /// first request, has other owners, if the deadline has passed, or if the log fails.
     pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
         let slots = &self.map.snapshot;
-        if !slots.is_single_owner_of_all() && !self.is_single_owner(first) {
+        if !slots.is_single_owner_of_all() && !self.is_single_owner(first) || self.wal.has_failure()
+        {
             return None;
         }
         let (now, changes_blocked) = (self.clock.now(), slots.block_changes());

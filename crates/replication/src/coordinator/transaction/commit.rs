@@ -83,6 +83,12 @@ impl Transaction<'_> {
     }
 
     async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
+        for changed in keys.iter().filter(|it| it.change.is_some()) {
+            let checked = self
+                .coordinator
+                .check_logs(&changed.key, self.round_options());
+            checked.map_err(|error| Setback::Failed(error.into()))?;
+        }
         match self.commit_as_single_owner(&keys) {
             Ok(()) => return Ok(()),
             Err(NotCommitted::Conflict) => return Err(Setback::Conflict),

@@ -268,6 +268,7 @@ impl Coordinator {
     /// Whether this node does not stop, and could return results to `origin`.
     pub(in crate::coordinator) fn takes_forwards_of(&self, origin: NodeId) -> bool {
         !self.draining.load(Ordering::SeqCst)
+            && self.wal.check_writable().is_ok()
             && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
     }
 

@@ -318,6 +318,7 @@ impl Coordinator {
             &placement,
             self.requirement(&placement, options, self.policy.write_quorum),
         );
+        self.check_logs(key, options)?;
         recorder.enter(Stage::Quorum);
         let queued = options.queued(self.update_of(what, ttl));
         let outcome = match recorder.trace() {
@@ -624,6 +625,7 @@ impl Coordinator {
                 own.fail(UpdateError::NotApplied(NotUpdated::Late));
             }
         }
+        let epoch = self.wal.epoch();
         let needs_all = requests
             .iter()
             .flat_map(|it| &it.updates)
@@ -639,9 +641,15 @@ impl Coordinator {
         {
             self.fences.remove(key, fence);
         }
-        if self.wal.is_behind() && requests.iter().any(|it| it.is_forwarded) {
+        if self.wal.is_enabled() && requests.iter().any(|it| it.is_forwarded) {
             // This node may be part of the quorum, and the node that replies to the client waits only for its own disk.
-            self.wal.sync().await;
+            self.wal.commit(()).await.into_inner();
+        }
+        if self.wal.has_failed_since(epoch) {
+            let results = requests.iter_mut().flat_map(|it| &mut it.results).flatten();
+            results
+                .filter(|it| it.is_ok())
+                .for_each(|it| *it = Err(UNKNOWN));
         }
         let mut results = requests.into_iter().flat_map(|it| it.results).flatten();
         for (reply_to, count) in destinations {

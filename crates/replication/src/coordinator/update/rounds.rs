@@ -497,7 +497,7 @@ impl Coordinator {
             owners,
             required,
             least: required,
-            rule: QuorumRule::FullOwner,
+            rule: self.policy.rule_of(owners),
         }
     }
 
@@ -676,6 +676,13 @@ impl Coordinator {
         let recorder = Recorder::off(&self);
         let read = |options| self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
         if self.store.is_about_to_evict() {
+            // If each write needs all owners, none has missed a delete.
+            let rule = self
+                .placement(&key)
+                .map(|it| self.policy.rule_of(it.owner_count()));
+            if rule == Ok(QuorumRule::FullOwnerOfAllWrites) {
+                return true;
+            }
             let without_access = RequestOptions {
                 detail: Detail::WithoutAccess,
                 ..quorum

@@ -6,12 +6,14 @@ use std::{
 };
 
 use super::StreamTransport;
-use crate::transport::link::QUIET_MAX;
+use crate::transport::{LinkState, link::QUIET_MAX, peer_link::PeerLink};
 
 /// Interval between checks of the links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
 /// Interval between checks while all links are idle. A shorter stall timeout replaces it.
 const MONITOR_INTERVAL_IDLE: Duration = Duration::from_millis(100);
+/// While a log fails, a link is probed after this much silence, so that the node learns of a recovery or a second failure.
+const QUIET_MAX_AFTER_FAILURE: Duration = Duration::from_millis(200);
 
 impl StreamTransport {
     /// Sends deferred operations when their delay has passed. Runs until it is dropped.
@@ -38,12 +40,21 @@ impl StreamTransport {
             interval = stall_timeout.clamp(MONITOR_INTERVAL, MONITOR_INTERVAL_IDLE);
             let now = node.clock.monotonic();
             let peers = Vec::from_iter(self.peers.iter().map(|peer| Arc::clone(peer.value())));
+            let has_failed = |it: &Arc<PeerLink>| {
+                it.has_failed_log.load(Ordering::Relaxed) && it.link.reach() != LinkState::Down
+            };
+            let has_failed_logs = peers.iter().any(has_failed);
+            (self.shared.has_failed_logs).store(has_failed_logs, Ordering::Relaxed);
+            let quiet_max = match has_failed_logs || node.wal.has_failure() {
+                true => QUIET_MAX_AFTER_FAILURE,
+                false => QUIET_MAX,
+            };
             let mut round_trips = Vec::with_capacity(peers.len());
             for peer in peers {
                 for token in peer.link.tick(now) {
                     node.completions.stall(token);
                 }
-                if !peer.link.probe_if_quiet(now, QUIET_MAX) {
+                if !peer.link.probe_if_quiet(now, quiet_max) {
                     interval = MONITOR_INTERVAL;
                 }
                 round_trips.extend(peer.link.round_trips().0);

@@ -199,6 +199,7 @@ fn any_single_reply() -> impl Strategy<Value = OperationReply> {
             Failure::Drift,
             Failure::Shed,
             Failure::OutOfMemory,
+            Failure::LogFailed,
             Failure::Expired,
             Failure::NotFull,
             Failure::Unsettled,

@@ -238,7 +238,8 @@ fn encode_result(result: Result<UpdateOutcome, UpdateError>) -> WireResult {
             }
             NotUpdated::Late => Outcome::Late,
             NotUpdated::Leased => Outcome::Leased,
-            NotUpdated::Overloaded => Outcome::Overloaded,
+            // Only the origin of an update reports `LogFailed`.
+            NotUpdated::Overloaded | NotUpdated::LogFailed => Outcome::Overloaded,
             NotUpdated::OutOfMemory => Outcome::OutOfMemory,
             NotUpdated::TombstonesFull => Outcome::TombstonesFull,
         },

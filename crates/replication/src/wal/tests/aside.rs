@@ -42,22 +42,14 @@ async fn a_log_that_was_set_aside_can_be_restored() {
 }
 
 #[test]
-fn the_oldest_logs_are_deleted_beyond_the_limits() {
-    for (values, rounds) in [(1, 20), (500, 8)] {
-        let node = Node::new(LIMITS, LOG_BYTES);
-        for _ in 0..rounds {
-            fill(&node, values);
-            start_empty(&node);
-        }
-        let logs = AsideLog::list(&node.disk).unwrap();
-        let numbers = Vec::from_iter(logs.iter().map(|it| it.number));
-        assert!(
-            (2..=16).contains(&logs.len()) && numbers[0] > 1,
-            "{numbers:?}"
-        );
-        assert_eq!(numbers, Vec::from_iter(numbers[0]..=rounds));
-        assert!(logs.iter().map(|it| it.bytes).sum::<u64>() <= LOG_BYTES);
+fn a_node_deletes_no_log_that_was_set_aside() {
+    let node = Node::new(LIMITS, LOG_BYTES);
+    for _ in 0..20 {
+        fill(&node, 300);
+        start_empty(&node);
     }
+    assert!(node.disk.bytes() > LOG_BYTES);
+    assert_eq!(node.aside_reasons(), ["stale"; 20]);
 }
 
 #[tokio::test]
@@ -97,21 +89,4 @@ async fn a_log_that_cannot_be_set_aside_is_not_deleted() {
     (0..3).for_each(|_| node.upkeep());
     assert!(node.wal.is_complete());
     assert_eq!(node.aside_reasons(), ["stale"]);
-}
-
-#[tokio::test]
-async fn a_failed_log_is_deleted_only_if_that_makes_room_for_a_new_one() {
-    for (grown_to, kept) in [(0, 1), (2000, 1), (100, 0)] {
-        let node = Node::new(LIMITS, AMPLE);
-        fill(&node, 100);
-        node.disk.set_fault(Some(DiskFault::Full));
-        node.set(101);
-        if grown_to == 0 {
-            node.disk.set_fault(Some(DiskFault::FailingSync));
-        }
-        (101..=grown_to).for_each(|number| node.set(number));
-        node.clock.sleep(Duration::from_secs(30)).await;
-        node.upkeep();
-        assert_eq!(node.aside_reasons().len(), kept, "{grown_to} values");
-    }
 }

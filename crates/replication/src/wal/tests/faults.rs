@@ -1,12 +1,11 @@
-//! Damaged logs, and disks that fail.
+//! Damaged and stale logs, slow disks, and disks that fail during a start.
 
 use futures_util::FutureExt as _;
 
 use super::*;
-use crate::ring::roster::GIVEN_UP_MARK_MULTIPLE;
 
 /// A node with the values 1 to 5 in one segment, and the size of the segment after each value.
-fn with_five_values() -> (Node, Vec<usize>) {
+pub(super) fn with_five_values() -> (Node, Vec<usize>) {
     let node = Node::new(LIMITS, AMPLE);
     let set = |number| {
         node.set(number);
@@ -92,41 +91,12 @@ fn a_missing_segment_is_detected() {
 }
 
 #[tokio::test]
-async fn a_failing_disk_ends_the_log_until_a_new_one_is_complete() {
-    for fault in [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync] {
-        let (node, _) = with_five_values();
-        node.disk.set_fault(Some(fault));
-        node.set(6);
-        node.upkeep();
-        assert_eq!(node.metrics.persistence_failed.get(), 1, "{fault:?}");
-        assert_eq!(node.wal.failure(), Some(format!("{fault:?}")));
-        assert!(!node.wal.is_complete() && node.wal.commit(()).now_or_never().is_some());
-        // If the old log is still there, peers recognise it as stale.
-        let left = inspect(&node.disk).unwrap();
-        assert_eq!(left.is_some(), fault == DiskFault::ReadOnly);
-        assert!(left.is_none_or(|it| it.segments.end < node.wal.durable_mark()));
-        assert_eq!(node.wal.durable_mark(), GIVEN_UP_MARK_MULTIPLE);
-
-        node.disk.set_fault(None);
-        node.set(7);
-        node.upkeep();
-        assert!(!node.wal.is_complete() && node.segments().is_empty());
-        assert_eq!(node.aside_reasons(), ["failed"], "{fault:?}");
-        node.clock.sleep(Duration::from_secs(30)).await;
-        (0..3).for_each(|_| node.upkeep());
-        assert_eq!(node.metrics.persistence_failed.get(), 0, "{fault:?}");
-        assert_eq!(node.wal.failure(), None);
-        assert_eq!(node.aside_reasons(), [""; 0], "{fault:?}");
-        assert_eq!(node.restarted(LIMITS).await.0.records().len(), 7);
-    }
-}
-
-#[tokio::test]
 async fn interrupted_recoveries_do_not_hide_that_a_log_is_stale() {
     let (node, _) = with_five_values();
-    node.disk.set_fault(Some(DiskFault::ReadOnly));
+    let backup = node.disk.backup();
     node.set(6);
-    node.disk.set_fault(None);
+    node.upkeep();
+    node.disk.restore(backup);
     for _ in 0..3 {
         let next = Node::on(&node.disk, LIMITS, AMPLE);
         let loaded = next.load().await.unwrap().expect("a log");
@@ -136,20 +106,6 @@ async fn interrupted_recoveries_do_not_hide_that_a_log_is_stale() {
     let (active, _) = node.restarted(LIMITS).await;
     let loaded = inspect(&node.disk).unwrap().expect("a log");
     assert!(loaded.served_end >= active.wal.durable_mark());
-}
-
-#[test]
-fn data_that_outgrows_the_limit_ends_the_log() {
-    const LOG_BYTES: u64 = 64 << 10;
-    let node = Node::new(LIMITS, LOG_BYTES);
-    for number in 1..2000 {
-        node.set(number);
-        assert!(node.disk.bytes() <= LOG_BYTES);
-        node.upkeep();
-    }
-    assert_eq!(node.metrics.persistence_failed.get(), 1);
-    assert_eq!((node.segments().len(), node.records().len()), (0, 1999));
-    assert_eq!(node.aside_reasons(), ["failed"]);
 }
 
 #[tokio::test]
@@ -173,7 +129,7 @@ async fn writes_wait_while_syncs_are_late() {
 
 #[tokio::test]
 async fn a_disk_that_fails_during_a_start_leaves_the_log_intact() {
-    for fault in [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync] {
+    for fault in [DiskFault::ReadOnly, DiskFault::FailingSync] {
         let (node, _) = with_five_values();
         node.disk.set_fault(Some(fault));
         let next = Node::on(&node.disk, LIMITS, AMPLE);

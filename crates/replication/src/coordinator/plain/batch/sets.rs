@@ -154,9 +154,10 @@ impl FirstAttempt {
 
 impl Coordinator {
     /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
-    /// a batch with failures.
+    /// a batch with failures, and while a log fails.
     pub fn may_batch(&self, arrived: Monotonic) -> bool {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
+            && !self.has_failed_logs()
     }
 
     /// Executes at most [`BATCH_KEYS_MAX`] Sets of different keys. Returns their results in order. If the future is
