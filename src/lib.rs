@@ -33,8 +33,8 @@ pub use shard_cache_core::{
 use shard_cache_core::{pattern, scale, sync};
 pub use shard_cache_rdb as rdb;
 pub use shard_cache_replication::{
-    cluster_map, context, coordinator, fetch, hints, keyspace, notifications, repair, replica,
-    slot_copy, staging, transport, wal,
+    cluster_map, context, coordinator, fetch, hints, keyspace, notifications, removal, repair,
+    replica, slot_copy, staging, transport, wal,
 };
 use shard_cache_replication::{expired_fields, popularity};
 pub use shard_cache_runtime::{

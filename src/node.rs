@@ -185,6 +185,11 @@ pub struct Node {
 }
 
 impl Node {
+    /// Operator commands.
+    pub fn admin(&self) -> Arc<dyn AdminActions> {
+        Arc::clone(&self.status) as Arc<dyn AdminActions>
+    }
+
     /// Binds the ports and starts the node on the current tokio runtime. It accepts connections as soon as this
     /// returns. `/readyz` tells when it can serve requests.
     ///

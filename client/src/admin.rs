@@ -138,11 +138,26 @@ impl Client {
     /// rejoin only as an empty node. This is an [operator command](Self#operator-commands).
     ///
     /// # Errors
-    /// See [`ClientError`].
+    /// See [`ClientError`]. The node refuses if slots would lose their keys.
     pub async fn forget(&self, node: &str) -> Result<ForgetResponse, ClientError> {
+        self.forget_all(&[node.to_owned()], false).await
+    }
+
+    /// Like [`forget`](Self::forget), for several members. With `accept_losses`, removes them even if slots lose their keys.
+    ///
+    /// # Errors
+    /// See [`ClientError`].
+    pub async fn forget_all(
+        &self,
+        nodes: &[String],
+        accept_losses: bool,
+    ) -> Result<ForgetResponse, ClientError> {
         let mut admin = self.admin.clone();
+        let mut nodes = nodes.iter().cloned();
         let message = ForgetRequest {
-            node: node.to_owned(),
+            node: nodes.next().unwrap_or_default(),
+            nodes: nodes.collect(),
+            accept_losses,
         };
         let call = admin.forget(request(message, self.timeout));
         self.with_endpoint(bounded(self.timeout, call).await)

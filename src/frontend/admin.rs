@@ -6,7 +6,8 @@ use futures_core::Stream;
 use futures_util::stream;
 use shard_cache_proto::cluster::{
     AcceptLossesResponse, DiagnosticsResponse, DrainProgress, DropHintsRequest, DropHintsResponse,
-    ForgetResponse, ListHintsResponse, ReloadResponse, SafeToStopResponse, SetLogLevelResponse,
+    ForgetRequest, ForgetResponse, ListHintsResponse, ReloadResponse, SafeToStopResponse,
+    SetLogLevelResponse,
 };
 use tokio::sync::watch;
 use tonic::{Code, Status};
@@ -33,8 +34,8 @@ pub trait AdminActions: Send + Sync + 'static {
     /// Files for a bug report. Takes a CPU profile of this duration first, unless it is zero.
     fn diagnostics(&self, cpu_profile: Duration) -> BoxFuture<DiagnosticsResponse>;
 
-    /// Removes a member permanently and informs the other members, within a bounded time.
-    fn forget(&self, node: &str) -> BoxFuture<Result<ForgetResponse, AdminError>>;
+    /// Removes members permanently and informs the other members, within a bounded time.
+    fn forget(&self, request: ForgetRequest) -> BoxFuture<Result<ForgetResponse, AdminError>>;
 
     /// Accepts that slots (parts of the key space) have lost acknowledged writes, so that they serve requests again,
     /// without the lost data. Needed only with `cluster.on_loss: manual`. Informs the other members.
@@ -94,6 +95,17 @@ pub enum AdminError {
         name: String,
         liveness: &'static str,
     },
+    /// `needed` has the names of the offline members whose data the slots need.
+    #[error(
+        "{slots} of {total} slots would lose their keys, because they need the data of {needed}. To save them, start these \
+         nodes again with their data, and remove one at a time with `shard-cache node drain`. If their data is lost, add \
+         --accept-losses, which deletes the keys of these slots"
+    )]
+    LosesSlots {
+        slots: usize,
+        total: u16,
+        needed: String,
+    },
     #[error("{name} is the only member of the ring")]
     OnlyMember { name: String },
     /// This node has not joined a ring yet, or is leaving it.
@@ -125,6 +137,7 @@ impl From<AdminError> for Status {
                 Code::InvalidArgument
             }
             AdminError::NotDown { .. }
+            | AdminError::LosesSlots { .. }
             | AdminError::OnlyMember { .. }
             | AdminError::NoRing { .. }
             | AdminError::NoConsole { .. }

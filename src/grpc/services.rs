@@ -120,7 +120,7 @@ impl Router {
             "/shardcache.v1.Admin/Forget" => {
                 let forget = async |request: ForgetRequest| {
                     expect_operator()?;
-                    Ok(admin.forget(&request.node).await?)
+                    Ok(admin.forget(request).await?)
                 };
                 call.unary(small, forget).await
             }

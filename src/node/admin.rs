@@ -1,6 +1,6 @@
 //! Operator commands, as executed by the node.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use shard_cache_membership::{
@@ -30,11 +30,11 @@ const CONFIRM_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl AdminActions for NodeStatus {
     fn safe_to_stop(&self, nodes: Vec<String>) -> BoxFuture<pb::SafeToStopResponse> {
-        let mut own = self.own_safety();
-        if !nodes.is_empty() {
-            // Only the hints of the named nodes are at risk.
-            own.hints = 0;
-        }
+        let own = self.own_safety();
+        let group = match nodes.is_empty() {
+            true => vec![self.name.clone()],
+            false => nodes.clone(),
+        };
         let (ring, quorums) = (self.context.map.ring.load_full(), self.slots.quorums());
         let node = self.name.clone();
         let status = self.status();
@@ -43,7 +43,7 @@ impl AdminActions for NodeStatus {
             let mut reasons = safety::reasons_against(&own, &reports);
             if let Some(ring) = ring {
                 reasons.extend(safety::reasons_against_group(
-                    &nodes, &reports, &ring, quorums,
+                    &group, &reports, &ring, quorums,
                 ));
             }
             pb::SafeToStopResponse {
@@ -90,22 +90,32 @@ impl AdminActions for NodeStatus {
         self.diagnostic_files(cpu_profile)
     }
 
-    fn forget(&self, node: &str) -> BoxFuture<Result<pb::ForgetResponse, AdminError>> {
+    fn forget(
+        &self,
+        request: pb::ForgetRequest,
+    ) -> BoxFuture<Result<pb::ForgetResponse, AdminError>> {
         let view = self.view();
-        let found = self.find(&view, node);
+        let first = Some(&request.node).filter(|it| !it.is_empty() || request.nodes.is_empty());
+        let nodes = first.into_iter().chain(&request.nodes);
+        let found: Result<BTreeMap<_, _>, _> = nodes.map(|it| self.find(&view, it)).collect();
         let (state_exchange, sync) = (
             self.ring_controller.state_exchange.clone(),
             self.sync_members(&view),
         );
         Box::pin(async move {
-            let (member, member_message) = found?;
-            let name = member_message.name.clone();
-            let forgotten =
-                state_exchange.command(|done| CommandEvent::Forget { member, name, done });
-            forgotten.await.ok_or(AdminError::Stopped)??;
+            let (members, mut messages): (_, Vec<_>) = found?.into_iter().unzip();
+            let forgotten = state_exchange.command(|done| CommandEvent::Forget {
+                members,
+                accepts_losses: request.accept_losses,
+                done,
+            });
+            let slots_lost = forgotten.await.ok_or(AdminError::Stopped)?? as u64;
             let (told, untold) = sync.await;
+            messages.sort_by(|a, b| a.name.cmp(&b.name));
             Ok(pb::ForgetResponse {
-                member: Some(member_message),
+                member: messages.first().cloned(),
+                members: messages,
+                slots_lost,
                 told,
                 untold,
             })
@@ -184,20 +194,17 @@ impl NodeStatus {
         let absent = ring.as_deref().map_or_else(Vec::new, |ring| {
             let members = ring.members().iter();
             members
-                .filter(|member| !is_present(&view, **member))
+                .filter(|it| {
+                    !is_present(&view, **it)
+                        || (it.node_id != view.own && self.is_unlinked(it.node_id))
+                })
                 .map(|member| self.name_of(&view, member.node_id))
                 .collect()
         });
-        let hints = self.hints.stats();
-        let to_others = hints.iter();
         OwnSafety {
             ring_hash: ring.as_deref().map(|ring| format!("{:016x}", ring.hash())),
             ring_members: ring.as_deref().map_or(0, |ring| ring.members().len()),
             absent,
-            hints: to_others
-                .filter(|target| target.target != self.context.own)
-                .map(|target| target.pending as u64)
-                .sum(),
         }
     }
 

@@ -184,6 +184,7 @@ impl Node {
             Arc::clone(&metrics),
         ));
         let replica = Replica::new(Arc::clone(&store), Arc::clone(&hybrid), snapshot());
+        let replica = replica.with_wal(wal.clone());
         let replica = replica.with_functions(
             |it| {
                 crate::frontend::summary::decode_function(it).or_else(|| resp::decode_function(it))
@@ -239,7 +240,7 @@ impl Node {
             replication_factor: owners(config.cluster.replication_factor),
             write_quorum: owners(config.client.quorum.write_quorum),
         };
-        let on_loss = match config.cluster.on_loss {
+        let on_loss = match config.on_loss() {
             config::OnLoss::Auto => OnLoss::Auto,
             config::OnLoss::Manual => OnLoss::Manual,
         };

@@ -151,11 +151,12 @@ impl RingOffer {
 pub(super) enum CommandEvent {
     /// Received from another node.
     Received(OperatorCommands),
-    /// An operator permanently removes a member with this boot id from the cluster.
+    /// An operator permanently removes members with these boot ids from the cluster. The result is the number of slots that
+    /// are lost.
     Forget {
-        member: RingMember,
-        name: String,
-        done: oneshot::Sender<Result<(), AdminError>>,
+        members: Vec<RingMember>,
+        accepts_losses: bool,
+        done: oneshot::Sender<Result<usize, AdminError>>,
     },
     /// An operator accepts that some slots have lost acknowledged writes, so that these slots serve requests again.
     /// Needed if `cluster.on_loss` is `manual`.
@@ -223,6 +224,7 @@ impl StateExchange {
             members: members.map_err(|error| error.to_string())?.into(),
             ring: Bytes::clone(&self.own_ring.load()),
             commands: self.known_commands.load().encode().into(),
+            affiliation: Bytes::new(),
         })
     }
 
@@ -354,9 +356,7 @@ pub(super) async fn inquire(
 ) -> Result<InquiryResponse, CallError> {
     let question = PushPull {
         members: inquiry::encode_request(cluster_id).into(),
-        ring: Bytes::new(),
-        commands: Bytes::new(),
-        recovery: None,
+        ..PushPull::default()
     };
     let response = transport.push_pull(address, question).await?;
     let response = inquiry::decode_response(cluster_id, &response.members);

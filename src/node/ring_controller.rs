@@ -3,6 +3,7 @@
 //! which decides which members are in the ring. `docs/glossary.md` defines terms such as
 //! boot id and slot configuration.
 
+mod commands;
 mod postponement;
 mod recovery;
 mod saved_ring;
@@ -32,17 +33,15 @@ use self::{
 };
 use super::{
     data_directory::DataDirectory,
-    push_pull::{
-        CommandEvent, NodePhase, PushPulls, RecoveryPhase, RingOffer, StateExchange, StateReceivers,
-    },
+    push_pull::{NodePhase, PushPulls, RecoveryPhase, RingOffer, StateExchange, StateReceivers},
 };
 use crate::{
     clock::{Clock as _, Monotonic, node_clock::difference, until_tick},
     context::NodeContext,
-    frontend::AdminError,
     hints::PendingHints,
     key::KeyHash,
     protocol::Feature,
+    removal::{Removed, remove},
     repair::Agreements,
     ring::{
         Bootstrap, Ring, RingMember,
@@ -59,7 +58,7 @@ use crate::{
         pull::{Pull, PullPlan, PullProgress},
         slots::Slots,
     },
-    telemetry::StartOutcome,
+    telemetry::{RemovalReason, StartOutcome},
     transport::{LinkState, PeerTarget},
     version::{DRIFT_MAX_MILLIS, Stamp},
     wal::SavedRing,
@@ -75,9 +74,6 @@ const TICK: Duration = Duration::from_millis(500);
 const CHOICE_SYNC_INTERVAL: Duration = Duration::from_secs(1);
 /// If all members of the ring have lost their data, the node waits this long before it abandons the ring.
 const VOID_WAIT: Duration = Duration::from_secs(2);
-/// For this long after `shard-cache cluster accept-losses`, nodes may declare slots lost although `cluster.on_loss` is
-/// `manual`. Such a slot then serves requests again, without the lost data.
-const LOSS_ACCEPTANCE: Duration = Duration::from_secs(60);
 
 /// Interface of the ring controller for other components.
 #[derive(Clone)]
@@ -326,8 +322,11 @@ impl RingController {
             }
             Some(RosterEffect::Superseded { by }) => {
                 tracing::warn!(%by, "another ring is older: discarding this node's ring and store");
-                self.start_over(self.aside_reason(StartOutcome::OtherRing))
-                    .await;
+                self.start_over(
+                    RemovalReason::Rejoined,
+                    self.aside_reason(StartOutcome::OtherRing),
+                )
+                .await;
             }
             None => {}
         }
@@ -653,7 +652,7 @@ impl RingController {
                 tracing::info!(bootstrap = ?state.bootstrap(), "adopted a ring");
                 // Removes any data of a previous ring, including writes that were still in progress when this node
                 // discarded that ring.
-                self.discard_data(None);
+                self.discard_data(RemovalReason::Joined, None);
                 self.adopt_time(Stamp::default());
             }
             Err(AdoptError::HaveRing) => self.date_replaced_boots(live),
@@ -689,70 +688,10 @@ impl RingController {
         clocks.correct(millis, node_clock.monotonic());
     }
 
-    /// Processes operator commands, and applies new ones.
-    async fn process_command(&mut self, event: CommandEvent) {
-        let before = self.commands.clone();
-        let now_millis = self.context.clock.wall_millis();
-        match event {
-            CommandEvent::Received(commands) => {
-                self.commands.merge(&commands);
-            }
-            CommandEvent::Forget { member, name, done } => {
-                let forgotten = self.may_forget(member, name);
-                if forgotten.is_ok() {
-                    self.commands.forget(member, now_millis);
-                }
-                // Sending fails if the operator's request has already ended. The failure is ignored.
-                drop(done.send(forgotten));
-            }
-            CommandEvent::AcceptLosses { done } => {
-                self.commands.accept_losses(now_millis);
-                done.send(()).unwrap_or_default();
-            }
-        }
-        if self.commands != before {
-            self.apply_commands().await;
-        }
-    }
-
-    fn may_forget(&self, member: RingMember, name: String) -> Result<(), AdminError> {
-        if self.waiting.is_some() {
-            return Ok(());
-        }
-        let Some(ring) = self.roster.ring() else {
-            return Err(AdminError::NoRing { name });
-        };
-        if ring.members() == [member] {
-            return Err(AdminError::OnlyMember { name });
-        }
-        Ok(())
-    }
-
-    async fn apply_commands(&mut self) {
-        let accepted = self.commands.losses_accepted_millis();
-        let until = accepted.saturating_add(crate::node::millis(LOSS_ACCEPTANCE));
-        self.parts
-            .slots
-            .apply_commands(&self.commands, if accepted == 0 { 0 } else { until });
-        self.roster.forget(self.commands.forgotten());
-        self.context.wal.save_commands(&self.commands);
-        let commands = self.context.wal.write(Arc::new(self.commands.clone()));
-        self.state_exchange
-            .known_commands
-            .store(commands.into_inner());
-        if self.is_forgotten() {
-            tracing::warn!(
-                "an operator has removed this node from the cluster: discarding its data"
-            );
-            self.start_over(self.aside_reason(StartOutcome::NotMember))
-                .await;
-        }
-    }
-
     /// Discards the ring and the data, and continues as an empty node with a new boot id.
-    async fn start_over(&mut self, aside_reason: Option<&'static str>) {
+    async fn start_over(&mut self, reason: RemovalReason, aside_reason: Option<&'static str>) {
         self.take_new_boot_id();
-        self.discard_data(aside_reason);
+        self.discard_data(reason, aside_reason);
         self.announce_boot_id().await;
     }
 
@@ -775,11 +714,23 @@ impl RingController {
         (self.context.store.stats().entries > 0).then_some(outcome.describe().1)
     }
 
-    /// Empties the store and begins a new write-ahead log, which ends a recovery. With a reason, sets the present log
-    /// aside.
-    fn discard_data(&mut self, aside_reason: Option<&'static str>) {
-        self.context.store.clear();
-        self.context.wal.clear(self.own.boot_id, aside_reason);
+    /// Empties the store and begins a new write-ahead log, which ends a recovery. With an `aside_reason`, sets the
+    /// present log aside.
+    fn discard_data(&mut self, reason: RemovalReason, aside_reason: Option<&'static str>) {
+        let NodeContext {
+            store,
+            wal,
+            metrics,
+            ..
+        } = &self.context;
+        let what = match store.stats().entries {
+            0 if aside_reason.is_some() => Removed::Log,
+            entries => Removed::Store { entries },
+        };
+        remove(metrics, what, reason, || {
+            store.clear();
+            wal.clear(self.own.boot_id, aside_reason);
+        });
         (self.waiting, self.lacks_writes) = (None, true);
         self.former_boots.clear();
         self.end_recovery();

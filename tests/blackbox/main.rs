@@ -36,6 +36,7 @@ mod identity;
 mod import;
 mod keyspace;
 mod limits;
+mod lost_owners;
 mod operator_commands;
 mod overload;
 mod pressure;

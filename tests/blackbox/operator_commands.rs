@@ -122,18 +122,18 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
     let options = Options::default()
         .setting("cluster.on_loss", "manual")
         .setting("cluster.slots", 64);
-    let mut cluster = Cluster::start(2, options).await;
+    let mut cluster = Cluster::start(3, options).await;
     let client = cluster.client(0).await;
     let written = client
         .set("k", "v".into(), Ttl::Never, &CallOptions::default())
         .await;
-    assert_eq!(written.expect("both nodes are up").stored, 2);
+    written.expect("all nodes are up");
     cluster.wait_until_safe().await;
-    // After this restart, only one of the two owners still has its data. A slot is lost unless a cover of its owners
-    // survives, which is a set that is sure to have every acknowledged write. With two owners, a cover needs both, so
-    // all slots count as lost.
-    cluster[1].kill9();
-    cluster[1].restart().await;
+    // One of three owners cannot know whether it has missed a write.
+    [1, 2].into_iter().for_each(|node| cluster[node].kill9());
+    for node in [1, 2] {
+        cluster[node].restart().await;
+    }
     until("lost slots wait", PATIENCE, async || {
         let mut waiting = 0;
         for node in cluster.nodes() {
@@ -148,7 +148,7 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
     let read = client.get("k", &CallOptions::default()).await;
     assert!(read.is_err(), "{read:?}");
     let lost = cluster
-        .sum(&[0, 1], "shardcache_slots_lost_total", &[])
+        .sum(&[0, 1, 2], "shardcache_slots_lost_total", &[])
         .await;
     assert_eq!(lost, 0);
 
@@ -160,10 +160,9 @@ async fn lost_slots_wait_for_an_operator_if_configured() {
     cluster[1].run("cluster accept-losses").await.exits(0);
     cluster.wait_until_safe().await;
     let lost = cluster
-        .sum(&[0, 1], "shardcache_slots_lost_total", &[])
+        .sum(&[0, 1, 2], "shardcache_slots_lost_total", &[])
         .await;
     assert_eq!(lost, 64);
     let read = client.get("k", &CallOptions::default()).await;
-    let hit = read.expect("served again").hit;
-    assert!(hit.is_some(), "one of two owners kept its data");
+    assert!(read.expect("served again").hit.is_none());
 }

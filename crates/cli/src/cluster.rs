@@ -34,14 +34,17 @@ pub enum ClusterCommand {
     },
     /// Show the members as one node sees them.
     Members(QueryArguments),
-    /// Permanently remove an offline member from the ring.
+    /// Permanently remove offline members from the ring.
     ///
-    /// Slots no longer wait for its data, and it can rejoin only as an empty node. If no users are configured, the
-    /// command works only on the machine of the node that it connects to.
+    /// Slots no longer wait for their data, and they can rejoin only as empty nodes. The command refuses if slots would
+    /// lose their keys. If no users are configured, it works only on the machine of the node that it connects to.
     Forget {
-        /// Name or id of the member, as in `cluster members`.
-        #[arg(value_name = "NODE")]
-        node: String,
+        /// Names or ids of the members, as in `cluster members`.
+        #[arg(value_name = "NODE", required = true)]
+        nodes: Vec<String>,
+        /// Remove the members even if slots lose their keys.
+        #[arg(long)]
+        accept_losses: bool,
         #[command(flatten)]
         query: QueryArguments,
     },
@@ -57,13 +60,27 @@ pub fn run(command: &ClusterCommand) -> Result<Exit, Failure> {
         ClusterCommand::Status { exit_code, query } => cluster_status::run(*exit_code, query),
         ClusterCommand::Health { wait, query } => cluster_status::health(*wait, query),
         ClusterCommand::Members(query) => members(query),
-        ClusterCommand::Forget { node, query } => {
-            let response = query.call(async |client| client.forget(node).await)?;
-            let name = response
-                .member
-                .map(|member| member.name)
-                .unwrap_or_default();
-            let done = format!("{name} was removed from the cluster");
+        ClusterCommand::Forget {
+            nodes,
+            accept_losses,
+            query,
+        } => {
+            let response =
+                query.call(async |client| client.forget_all(nodes, *accept_losses).await)?;
+            let done = match response.members.as_slice() {
+                [] | [_] => format!(
+                    "{} was removed from the cluster",
+                    response.member.unwrap_or_default().name
+                ),
+                members => {
+                    let names = Vec::from_iter(members.iter().map(|it| it.name.as_str()));
+                    format!("{} were removed from the cluster", names.join(", "))
+                }
+            };
+            let done = match response.slots_lost {
+                0 => done,
+                slots => format!("{done}, and {slots} slots lose their keys"),
+            };
             print_confirmations(query, &done, &response.told, &response.untold)
         }
         ClusterCommand::AcceptLosses(query) => {

@@ -8,7 +8,7 @@ use tokio::sync::Notify;
 
 use crate::{
     key::{Partitioner, Slot},
-    ring::{MEMBERS_MAX, Ring, slot_snapshot::PublishedSlots},
+    ring::{MEMBERS_MAX, Ring, slot_snapshot::PublishedSlots, table::Stall},
     slot_set::SlotSet,
     sync::{Mutex, lock},
 };
@@ -29,6 +29,7 @@ pub struct ClusterMap {
     /// nodes have dropped hints that were meant for this node, or this node coordinated a flush (a deletion of all
     /// keys) that another owner may have missed.
     pub to_repair: MarkedSlots,
+    pub stalls: Stalls,
     pub backlog: Arc<crate::backlog::Backlog>,
     pub names: MemberNames,
 }
@@ -43,9 +44,28 @@ impl ClusterMap {
             changed: Arc::default(),
             stale: MarkedSlots::default(),
             to_repair: MarkedSlots::default(),
+            stalls: Stalls::default(),
             backlog: Arc::default(),
             names: MemberNames::default(),
         }
+    }
+}
+
+/// The slots whose owners wait for failed members, so that requests for them fail at once. Clones share the slots.
+#[derive(Clone, Default)]
+pub struct Stalls(Arc<ArcSwapOption<BTreeMap<Slot, Stall>>>);
+
+impl Stalls {
+    pub fn of(&self, slot: Slot) -> Option<Stall> {
+        self.0.load().as_ref()?.get(&slot).copied()
+    }
+
+    pub fn all(&self) -> BTreeMap<Slot, Stall> {
+        self.0.load().as_deref().cloned().unwrap_or_default()
+    }
+
+    pub fn set(&self, stalls: BTreeMap<Slot, Stall>) {
+        self.0.store((!stalls.is_empty()).then(|| Arc::new(stalls)));
     }
 }
 

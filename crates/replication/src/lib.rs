@@ -26,6 +26,7 @@ pub mod hints;
 pub mod keyspace;
 pub mod notifications;
 pub mod popularity;
+pub mod removal;
 pub mod repair;
 pub mod replica;
 pub mod slot_copy;

@@ -22,7 +22,7 @@ use crate::{
         RingMember,
         roster::{ADOPT_INTERVAL, DatedRoster, Decision, LogCheck, Obsolete, Recovery, StaleLog},
     },
-    telemetry::StartOutcome,
+    telemetry::{RemovalReason, StartOutcome},
     wal::{self, Ending, Loaded, ReadError, SavedPeer, SavedRing},
 };
 
@@ -36,8 +36,8 @@ const LOST_VERSIONS_MILLIS: u64 = 3000;
 const OPEN_REQUESTS_MILLIS: u64 = 1000;
 
 pub(super) struct Waiting {
-    loaded: Loaded,
-    recovery: Recovery,
+    pub(super) loaded: Loaded,
+    pub(super) recovery: Recovery,
     /// `None` after the node has decided to use a stale log.
     check: Option<LogCheck>,
     /// The node time before which the node does not continue.
@@ -45,6 +45,13 @@ pub(super) struct Waiting {
     /// When the node next asks other members, and how many it has asked.
     asks_at: Monotonic,
     asked: usize,
+}
+
+const fn removal_reason(outcome: StartOutcome) -> RemovalReason {
+    match outcome {
+        StartOutcome::Damaged | StartOutcome::Incomplete => RemovalReason::UnusableLog,
+        _ => RemovalReason::OutdatedLog,
+    }
 }
 
 impl RingController {
@@ -80,7 +87,7 @@ impl RingController {
             .set(records as i64);
         let is_newer = matches!(loaded, Err(ReadError::NewerFormat(_)));
         let outcome = match loaded {
-            _ if self.phase() == Phase::Leaving => return self.discard_data(None),
+            _ if self.phase() == Phase::Leaving => return self.leave_unrecovered(),
             Err(ReadError::Io(error)) => return self.fail_start(error),
             Ok(Some(loaded)) if loaded.boot_id() != self.own.boot_id => StartOutcome::Damaged,
             Ok(Some(loaded)) if !loaded.is_complete() => StartOutcome::Incomplete,
@@ -105,10 +112,18 @@ impl RingController {
         };
         self.note_start(outcome);
         if directory.boot_id.is_some() {
-            return self.start_over(aside_reason).await;
+            return self.start_over(removal_reason(outcome), aside_reason).await;
         }
-        self.discard_data(aside_reason);
+        self.discard_data(removal_reason(outcome), aside_reason);
         self.announce(Phase::Joining).await;
+    }
+
+    /// Ends the recovery of a node that an operator drains. No other node has copied its data, so it sets the log aside.
+    fn leave_unrecovered(&mut self) {
+        self.discard_data(
+            RemovalReason::Operator,
+            self.aside_reason(StartOutcome::NotMember),
+        );
     }
 
     /// Ends this task, so that the node never serves and never changes its log.
@@ -181,7 +196,8 @@ impl RingController {
 
     async fn start_empty(&mut self, outcome: StartOutcome) {
         self.note_start(outcome);
-        self.start_over(self.aside_reason(outcome)).await;
+        self.start_over(removal_reason(outcome), self.aside_reason(outcome))
+            .await;
     }
 
     fn note_start(&self, outcome: StartOutcome) {
@@ -210,6 +226,9 @@ impl RingController {
     pub(super) fn take_offer(&mut self, offer: RingOffer) {
         self.note_names(&offer);
         self.note_marks(&offer);
+        if let Some(sender) = offer.sender.filter(|_| offer.live.is_some()) {
+            self.context.transport.reconnect_now(sender);
+        }
         let Some(waiting) = &mut self.waiting else {
             if let Some(sender) = offer.sender {
                 self.unconfirmed.confirm(sender);
@@ -246,7 +265,7 @@ impl RingController {
             members.into_iter().map(name).collect()
         };
         match (decision, stale) {
-            _ if self.phase() == Phase::Leaving => self.discard_data(None),
+            _ if self.phase() == Phase::Leaving => self.leave_unrecovered(),
             (Decision::StartEmpty(Obsolete::NotMember), _) => {
                 self.start_empty(StartOutcome::NotMember).await
             }

@@ -42,6 +42,24 @@ async fn three_nodes_scale_down_to_one_without_a_loss() {
     assert_values(&cluster[0], KEYS, Some("new")).await;
 }
 
+#[tokio::test]
+async fn a_node_that_waits_for_its_ring_refuses_to_forget_the_logs_that_it_needs() {
+    let (scratch, names) = (Scratch::new(), ["n1", "n2", "n3"]);
+    let mut cluster = manual_cluster(&scratch, &names, 3).await;
+    (0..3).for_each(|node| cluster[node].kill9());
+    cluster[0].restart().await;
+    until_reason(&cluster[0], &["missing: n2, n3"]).await;
+    let refused = cluster[0].run("cluster forget n2 n3").await.exits(1);
+    assert!(
+        refused
+            .stderr
+            .contains("512 of 512 slots would lose their keys"),
+        "{refused:?}"
+    );
+    cluster[1].restart().await;
+    assert_values(&cluster[0], KEYS, Some("old")).await;
+}
+
 /// Restarts all nodes, and the `late` ones first on empty directories. Returns when those have got their volumes back.
 async fn mount_late(names: &[&str], late: &[usize], while_late: &[&str]) {
     let scratch = Scratch::new();

@@ -12,7 +12,7 @@ use std::{
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use serde_json::Value;
 use shard_cache::node::Node;
-use shard_cache_client::{Client, ClientOptions, cluster::Member};
+use shard_cache_client::{CallOptions, Client, ClientOptions, Ttl, cluster::Member};
 use shard_cache_launcher::{
     Addresses, Ports, arguments,
     process::{Process, log_end},
@@ -301,6 +301,30 @@ impl NodeProcess {
             },
         )
         .await
+    }
+
+    /// Writes 100 keys with this prefix, which never expire.
+    pub(crate) async fn write_keys(&self, prefix: &str) {
+        let (client, options) = (self.client().await, CallOptions::default());
+        for key in (0..100).map(|it| format!("{prefix}{it}")) {
+            until("a write", PATIENCE, async || {
+                let written = client.set(&key, "v".into(), Ttl::Never, &options).await;
+                written.map_err(|error| error.to_string())
+            })
+            .await;
+        }
+    }
+
+    /// Counts the keys of [`write_keys`](Self::write_keys) that exist. Waits while they are unavailable.
+    pub(crate) async fn count_keys(&self, prefix: &str) -> usize {
+        let (client, options, mut count) = (self.client().await, CallOptions::default(), 0);
+        for key in (0..100).map(|it| format!("{prefix}{it}")) {
+            let read = until("a read", PATIENCE, async || {
+                (client.get(&key, &options).await).map_err(|error| error.to_string())
+            });
+            count += usize::from(read.await.hit.is_some());
+        }
+        count
     }
 
     pub(crate) async fn http(&self, path: &str) -> Result<http::Response, String> {

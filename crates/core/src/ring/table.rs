@@ -46,7 +46,7 @@ mod questions;
 mod saved;
 mod successors;
 
-pub use availability::Availability;
+pub use availability::{Availability, Stall};
 pub use backlog::Backlog;
 pub use copy_queue::Urgency;
 pub use moves::Move;
@@ -62,6 +62,19 @@ pub struct SlotCounts {
     /// Slots that are not settled, as far as this node knows. Includes `unknown`, `wanting`, and slots that may
     /// still have to move.
     pub unsettled: usize,
+}
+
+/// Why this node deletes its copy of a slot.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum DropReason {
+    /// The slot has settled with other owners (rule 15).
+    HandedOver,
+    /// This node has declared the slot lost (rule 16).
+    Lost,
+    /// Another node has begun a new root (rule 17).
+    NewRoot,
+    /// The write-ahead log has no state of the slot.
+    NotInLog,
 }
 
 pub struct SlotTable {
@@ -89,7 +102,7 @@ pub struct SlotTable {
     /// The slots to copy from each source.
     copy_queue: BTreeMap<RingMember, SlotSet>,
     /// Slots whose data has to be deleted. They are closed until then.
-    drops: SlotSet,
+    drops: BTreeMap<Slot, DropReason>,
     /// Members that operators have declared permanently lost. Bounded by
     /// [`FORGOTTEN_MAX`](super::operator_commands::FORGOTTEN_MAX).
     forgotten: BTreeSet<RingMember>,
@@ -150,7 +163,7 @@ impl SlotTable {
             rechecks: SlotSet::new(),
             awaited: SlotSet::new(),
             copy_queue: BTreeMap::new(),
-            drops: SlotSet::new(),
+            drops: BTreeMap::new(),
             forgotten: BTreeSet::new(),
             stale: SlotSet::all(slots),
             unsaved: SlotSet::new(),
@@ -314,7 +327,7 @@ impl SlotTable {
         match state.settle(configuration, own) {
             OnSettled::Keep => {}
             OnSettled::DropCopy => {
-                self.drops.insert(slot);
+                self.drops.insert(slot, DropReason::HandedOver);
             }
         }
     }
@@ -327,7 +340,10 @@ impl SlotTable {
         let is_foreign = self.state(slot).is_some_and(|state| {
             !state.configuration().names(own) && !state.succeeds_owner(own, &self.former_boots)
         });
-        is_member && is_foreign && self.is_settled() && self.drops.insert(slot)
+        is_member
+            && is_foreign
+            && self.is_settled()
+            && self.drops.insert(slot, DropReason::HandedOver).is_none()
     }
 
     /// Enters the configuration of `grant` if this node has no configuration of the slot yet (rule 13). Returns whether
@@ -379,7 +395,7 @@ impl SlotTable {
         if state.follow(grant, own) {
             let state = state.clone();
             self.enter(slot, state);
-            self.drops.insert(slot);
+            self.drops.insert(slot, DropReason::NewRoot);
         }
     }
 
@@ -390,31 +406,20 @@ impl SlotTable {
         }
     }
 
-    /// Slots that this node has to declare lost (rule 16). For these slots, this node is the first owner, all members
-    /// of the ring have answered, and too few owners still have their data to form a cover.
-    pub fn lost(&self) -> SlotSet {
-        let is_lost = |slot: &Slot| {
-            let state = self.state(*slot).filter(|state| state.is_wanting(self.own));
-            state.is_some_and(|state| self.declaration(state).is_some())
-        };
-        self.unsettled.iter().filter(is_lost).collect()
-    }
-
-    /// The slots among [`lost`](Self::lost) of which this node has every acknowledged write. Empty unless this node is the
-    /// only member of the ring.
-    pub fn complete_on_last_member(&self) -> SlotSet {
-        if self
-            .ring
-            .as_ref()
-            .is_none_or(|it| it.members() != [self.own])
-        {
-            return SlotSet::new();
+    /// Slots for which this node has to begin a new root (rule 16): first those of which it has every acknowledged write,
+    /// then those that are lost. For all of them, this node is the first owner, all members of the ring have answered, and
+    /// too few owners still have their data to form a cover.
+    pub fn without_cover(&self) -> (SlotSet, SlotSet) {
+        let (mut complete, mut lost) = (SlotSet::new(), SlotSet::new());
+        for slot in self.unsettled.iter() {
+            let state = self.state(slot).filter(|state| state.is_wanting(self.own));
+            match state.and_then(|state| self.declaration(state)) {
+                Some((_, AfterLoss::Complete)) => complete.insert(slot),
+                Some((_, AfterLoss::KeepCopy | AfterLoss::DropCopy)) => lost.insert(slot),
+                None => continue,
+            };
         }
-        let is_complete = |slot: &Slot| {
-            let declared = self.state(*slot).and_then(|state| self.declaration(state));
-            declared.is_some_and(|(_, after)| after == AfterLoss::KeepCopy)
-        };
-        self.lost().iter().filter(is_complete).collect()
+        (complete, lost)
     }
 
     /// The state of the slot after a declaration of loss; `None` if this node must not declare the slot lost, or not
@@ -447,17 +452,21 @@ impl SlotTable {
         };
         self.enter(slot, declared);
         match after {
-            AfterLoss::KeepCopy => {}
+            AfterLoss::Complete | AfterLoss::KeepCopy => {}
             AfterLoss::DropCopy => {
-                self.drops.insert(slot);
+                self.drops.insert(slot, DropReason::Lost);
             }
         }
         true
     }
 
     /// Takes the slots whose data has to be deleted.
-    pub fn take_drops(&mut self) -> SlotSet {
-        std::mem::take(&mut self.drops)
+    pub fn take_drops(&mut self) -> BTreeMap<DropReason, SlotSet> {
+        let mut drops: BTreeMap<DropReason, SlotSet> = BTreeMap::new();
+        for (slot, reason) in std::mem::take(&mut self.drops) {
+            drops.entry(reason).or_default().insert(slot);
+        }
+        drops
     }
 
     /// Whether all slots are settled, so that there is nothing to ask peers.
@@ -537,7 +546,8 @@ impl SlotTable {
             return None;
         }
         let snapshot = published.with(&stale, |slot| self.access(slot, closed));
-        self.stale.extend(closed.iter().chain(self.drops.iter()));
+        self.stale
+            .extend(closed.iter().chain(self.drops.keys().copied()));
         Some(snapshot)
     }
 
@@ -550,7 +560,7 @@ impl SlotTable {
             role: Role {
                 is_owner: state.configuration().names(self.own),
                 is_full: state.is_full(),
-                is_closed: closed.contains(slot) || self.drops.contains(slot),
+                is_closed: closed.contains(slot) || self.drops.contains_key(&slot),
                 newcomers: cell.newcomers.without(full),
                 carry: state.carry(self.quorums).map(Box::new),
             },

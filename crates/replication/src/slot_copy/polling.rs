@@ -173,7 +173,8 @@ impl SlotPoller {
             let is_leaving = (it.record.as_ref()).is_some_and(|it| it.phase == Phase::Leaving);
             it.node_id != view.own
                 && !is_leaving
-                && self.context.transport.reach(it.node_id) == LinkState::Down
+                && (!it.liveness.is_present()
+                    || self.context.transport.reach(it.node_id) == LinkState::Down)
         });
         (self.slots).note_stalls(slots, &failed.map(|it| it.node_id).collect());
     }

@@ -64,6 +64,7 @@ impl Rounds {
         loop {
             let before = self.poller.slots.table().changes();
             let least = self.round().await;
+            self.poller.note_stalls(None);
             pause = if self.poller.slots.table().changes() == before {
                 (pause * 2).min(ROUND_PAUSE_MAX)
             } else {
@@ -99,7 +100,6 @@ impl Rounds {
         let pause = self.poller.query_all(peers).await;
         // Recovers the slots whose owners have ended, or declares them lost.
         slots.recover();
-        slots.continue_alone();
         slots.declare_losses(self.poller.context.clock.wall_millis());
         pause
     }

@@ -29,18 +29,20 @@ use crate::{
     context::NodeContext,
     hints::PendingHints,
     key::Slot,
+    removal::{Removed, remove},
     ring::{
         Ring, RingMember,
         operator_commands::OperatorCommands,
         slot::{JoinState, Quorums},
         table::{
-            Availability, Backlog, Question, Reply, SavedSlot, SlotCounts, SlotStatus, SlotTable,
+            Availability, Backlog, DropReason, Question, Reply, SavedSlot, SlotCounts, SlotStatus,
+            SlotTable,
         },
     },
     slot_set::SlotSet,
     store::Store,
     sync::{Mutex, MutexGuard, lock},
-    telemetry::Metrics,
+    telemetry::{Metrics, RemovalReason},
     wal::Wal,
 };
 
@@ -173,6 +175,19 @@ impl Slots {
         self.change(|table| table.start_over(own));
     }
 
+    /// Resets all slots if the store has no record, so that no write is acknowledged afterwards. Returns whether it has.
+    pub fn start_over_if_empty(&self) -> bool {
+        self.change(|table| {
+            self.close(table, &SlotSet::all(self.map.partitioner.slots));
+            let stats = self.store.stats();
+            let is_empty = stats.entries + stats.tombstones == 0;
+            if is_empty {
+                table.start_over(table.own());
+            }
+            is_empty
+        })
+    }
+
     /// Continues the states of the slots after a restart. See [`SlotTable::restore`].
     pub fn restore(&self, slots: Vec<Option<SavedSlot>>, former_boots: Vec<BootId>) {
         self.change(|table| table.restore(slots, former_boots));
@@ -229,6 +244,15 @@ impl Slots {
     /// Counts the slots that have a quorum if exactly these members are reachable.
     pub fn availability(&self, reached: &BTreeSet<RingMember>) -> Availability {
         lock(&self.table).availability(reached)
+    }
+
+    /// See [`SlotTable::slots_needing`].
+    pub fn needing(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        is_reached: impl Fn(RingMember) -> bool,
+    ) -> (usize, BTreeSet<NodeId>) {
+        lock(&self.table).slots_needing(nodes, is_reached)
     }
 
     /// See [`SlotTable::slots_needing_former_self`].
@@ -334,9 +358,18 @@ impl Slots {
             table.apply_moves(moves);
         }
         self.save_changes(table);
-        let drops = table.take_drops();
-        if !drops.is_empty() {
-            self.store.drop_slots(&drops);
+        for (reason, slots) in table.take_drops() {
+            let reason = match reason {
+                DropReason::HandedOver => RemovalReason::HandedOver,
+                DropReason::Lost => RemovalReason::SlotLost,
+                DropReason::NewRoot => RemovalReason::NewRoot,
+                DropReason::NotInLog => RemovalReason::NotInLog,
+            };
+            let with_data = slots.iter().filter(|it| self.store.slot_digest(*it) != 0);
+            let what = Removed::Slots(with_data.count());
+            remove(&self.metrics, what, reason, || {
+                self.store.drop_slots(&slots)
+            });
         }
         self.publish(table, &SlotSet::new());
     }
@@ -546,54 +579,58 @@ impl Slots {
         }
     }
 
-    /// If this node is the last member, begins new roots for the slots of which it has every acknowledged write. This is
-    /// no loss, so it needs no operator.
-    pub(super) fn continue_alone(&self) {
-        let mut table = lock(&self.table);
-        let complete = table.complete_on_last_member();
-        if complete.is_empty() {
-            return;
-        }
-        self.close(&mut table, &complete);
-        for slot in complete.iter() {
-            table.declare_lost(slot);
-        }
-        self.apply_changes(&mut table);
-        drop(table);
-        self.forget_hints(&complete);
-        let slots = complete.len();
-        tracing::info!(
-            slots,
-            "this node is the last member, and continues with all data"
-        );
-    }
-
-    /// Declares slots lost whose data cannot be recovered.
+    /// Begins new roots for the slots whose owners can never form a cover again. If this node has every acknowledged write
+    /// of a slot, that is no loss, and needs no operator.
     pub(super) fn declare_losses(&self, now_millis: u64) {
         let mut table = lock(&self.table);
-        let lost = table.lost();
+        let (complete, lost) = table.without_cover();
         let may_declare = self.accepts_losses(now_millis);
         let waiting = if may_declare { 0 } else { lost.len() };
         if self.losses_waiting.swap(waiting, Ordering::Relaxed) < waiting {
             tracing::error!(
                 slots = waiting,
-                "slots have lost their data and wait for `shard-cache cluster accept-losses`"
+                "slots have lost their data and wait for an operator: `shard-cache cluster health` lists the steps"
             );
         }
-        if lost.is_empty() || !may_declare {
+        let lost = if may_declare { lost } else { SlotSet::new() };
+        let renewed: SlotSet = complete.iter().chain(lost.iter()).collect();
+        if renewed.is_empty() {
             return;
         }
-        self.close(&mut table, &lost);
-        for slot in lost.iter() {
-            if table.declare_lost(slot) {
+        self.close(&mut table, &renewed);
+        for slot in renewed.iter() {
+            if table.declare_lost(slot) && lost.contains(slot) {
                 self.metrics.slots_lost.inc();
                 tracing::error!(%slot, "a slot was declared lost: too many of its owners have lost their memory");
             }
         }
-        // Opens the slots again, even if none was declared lost.
+        // Opens the slots again, even if none has a new root.
         self.apply_changes(&mut table);
         drop(table);
-        self.forget_hints(&lost);
+        self.forget_hints(&renewed);
+        if !complete.is_empty() {
+            let slots = complete.len();
+            tracing::info!(
+                slots,
+                "slots continue with all their data, without the owners that have ended"
+            );
+        }
+    }
+
+    /// Publishes which slots wait for failed members. Checks `slots`, or all slots if it is `None`.
+    pub(super) fn note_stalls(&self, slots: Option<&SlotSet>, failed: &BTreeSet<NodeId>) {
+        if failed.is_empty() {
+            return self.map.stalls.set(BTreeMap::new());
+        }
+        let table = lock(&self.table);
+        let mut stalls = slots.map_or_else(BTreeMap::new, |_| self.map.stalls.all());
+        for slot in slots.unwrap_or_else(|| table.unsettled()).iter() {
+            match table.stall(slot, |it| failed.contains(&it.node_id)) {
+                Some(stall) => stalls.insert(slot, stall),
+                None => stalls.remove(&slot),
+            };
+        }
+        self.map.stalls.set(stalls);
     }
 }
 

@@ -37,10 +37,7 @@ pub async fn push_pull(
         cluster_id: cluster.cluster_id.clone(),
         parameters: cluster.parameters.clone(),
         members,
-        ring: Bytes::new(),
-        orders: Bytes::new(),
-        clock: 0,
-        recovery: None,
+        ..peer::PushPullRequest::default()
     };
     let connection = dialer.dial(address).await?;
     let response = connection.push_pull(request).await.map_err(call_error)?;
@@ -49,6 +46,7 @@ pub async fn push_pull(
         ring: response.ring,
         commands: response.orders,
         recovery: response.recovery,
+        affiliation: response.affiliation,
     };
     Ok((offer, Stamp::from_raw(response.clock)))
 }

@@ -136,6 +136,7 @@ pub fn encode_replies(
                 .map(|held| places.position(Some(held)))
                 .collect(),
             top: places.position(reply.top.as_ref()),
+            complete: places.position(reply.complete.as_ref()),
             answered: reply.is_answered,
             settled: reply.is_settled,
             summary: reply.summary,
@@ -181,6 +182,7 @@ pub(crate) fn decode_replies(
                 is_full: reply.full,
             }),
             top: configuration_at(&listed, reply.top)?,
+            complete: configuration_at(&listed, reply.complete)?,
             is_answered: reply.answered,
             is_settled: reply.settled,
             summary: reply.summary,

@@ -347,6 +347,30 @@ labels! {
     /// write-back.
     RepairMode = "mode" { Blocking = "blocking", }
 
+    /// Why a node has removed slots, its store or its log.
+    RemovalReason = "reason" {
+        /// Other owners have all the data.
+        HandedOver = "handed_over",
+        /// The node has declared the slots lost.
+        SlotLost = "slot_lost",
+        /// Another node has begun a new root of the slots, with the data that it could prove.
+        NewRoot = "new_root",
+        /// The log has no state of the slots.
+        NotInLog = "not_in_log",
+        /// A complete new log has replaced the log.
+        Replaced = "replaced",
+        /// The log is damaged, incomplete, or of a newer format.
+        UnusableLog = "unusable_log",
+        /// The cluster has continued without the log, whose data could bring deleted values back.
+        OutdatedLog = "outdated_log",
+        /// The node has joined a ring, and had records of an earlier one.
+        Joined = "joined",
+        /// All nodes of the ring were restarted members of another ring.
+        Rejoined = "rejoined",
+        /// An operator has given the command.
+        Operator = "operator",
+    }
+
     /// Why a hint was dropped.
     HintDropReason = "reason" {
         /// The hint was older than `hints.window`.

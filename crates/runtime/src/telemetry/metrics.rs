@@ -23,7 +23,7 @@ use super::{
     labels::{
         AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, Handles,
         HedgeOutcome, HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal,
-        RepairMode, RetryReason, ShedReason, WalSource,
+        RemovalReason, RepairMode, RetryReason, ShedReason, WalSource,
     },
     latencies::{Exemplar, Exemplars, Latencies},
     logs,
@@ -186,9 +186,9 @@ metrics! {
     local_read_backlog_keys: Gauge,
     /// Intents that this node resolved for another transaction, whose coordinator had left them behind.
     intents_resolved: Counter,
-    /// Keys that this node deleted because the decision record of their unfinished transaction was lost.
+    /// Keys to which this node gave the new value of an unfinished transaction, because its decision record was lost.
     transaction_outcomes_lost: Counter,
-    /// Decision records that this node created. It reuses up to 256, and replaces one after a failure.
+    /// Decision records that this node created. It reuses up to 256 for each set of owners, and replaces one after a failure.
     decision_records_created: Counter,
     /// Runs of long scripts and large transactions that this node moved to a separate thread.
     long_runs: Counter,
@@ -282,6 +282,8 @@ metrics! {
     background_waits: Counter,
     /// Times that this node paused a step of a slot copy or of anti-entropy, because client requests were piling up.
     background_pauses: Counter,
+    /// Slots with data, stores and logs that this node has removed.
+    removals: Handles<RemovalReason, Counter>,
     /// Slots that this node declared lost, because too many of their owners had lost their memory. The cluster deletes
     /// the entries of a lost slot.
     slots_lost: Counter,
@@ -301,7 +303,7 @@ metrics! {
     persistence_sync_duration: Latencies = "persistence_sync_duration_seconds",
     /// Upper bound for the age of the oldest change that is not synced. Above 2 s, writes wait for the disk.
     persistence_unsynced: Gauge<f64, AtomicU64> = "persistence_unsynced_seconds",
-    /// 1 from a failure of the disk until the node has written a complete log again. A restart meanwhile begins empty.
+    /// 1 while the log fails or lacks room. The node then counts towards no write quorum.
     persistence_failed: Gauge,
     /// Time that this node took to load its log at its start.
     persistence_load: Gauge<f64, AtomicU64> = "persistence_load_seconds",

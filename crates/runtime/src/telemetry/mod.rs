@@ -23,8 +23,8 @@ pub mod traces;
 pub use exposition::Format;
 pub use labels::{
     AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, HedgeOutcome,
-    HintDropReason, Lookup, Op, OperationOutcome, PeerRefusal, RepairMode, ReplicaOp,
-    ReplicaOutcome, RetryReason, ShedReason, WalSource,
+    HintDropReason, Lookup, Op, OperationOutcome, PeerRefusal, RemovalReason, RepairMode,
+    ReplicaOp, ReplicaOutcome, RetryReason, ShedReason, WalSource,
 };
 pub use latencies::{Exemplar, LATENCY_BUCKETS, Latencies};
 pub use log_limiter::LogLimiter;

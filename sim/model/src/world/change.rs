@@ -244,9 +244,12 @@ impl World {
             return false;
         };
         let keeps = match after {
-            AfterLoss::KeepCopy => true,
+            AfterLoss::Complete | AfterLoss::KeepCopy => true,
             AfterLoss::DropCopy => planted::keeps_lost(bug, self.node(id), own),
         };
+        if after == AfterLoss::Complete {
+            self.check_complete(id);
+        }
         self.now += 1;
         self.losses += 1;
         let node = self.node_mut(id);

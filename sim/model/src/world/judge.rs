@@ -54,6 +54,8 @@ pub enum Violation {
     },
     /// A node declared the slot lost, although at most one node at a time was without its data.
     FalseLoss,
+    /// A node began a new root without a loss, although it lacked an acknowledged write.
+    FalseComplete,
     /// An owner did not become full after all faults had ended.
     NotFull,
     /// A read had no quorum after all faults had ended.
@@ -102,6 +104,9 @@ impl fmt::Display for Violation {
             Self::FalseLoss => formatter.write_str(
                 "a node declared the slot lost although at most one node at a time was without its memory",
             ),
+            Self::FalseComplete => formatter.write_str(
+                "a node began a new root without a loss although it lacked an acknowledged write",
+            ),
             Self::NotFull => {
                 formatter.write_str("liveness: an owner is not full after all faults have ended")
             }
@@ -119,6 +124,19 @@ impl World {
         let mut bounds = self.bounds.iter();
         let bound = bounds.find(|bound| (bound.key, bound.root) == (key, root));
         bound.map_or(Version::default(), |bound| bound.version)
+    }
+
+    /// Checks that a node has every write that was acknowledged or read in its root.
+    pub(super) fn check_complete(&mut self, id: super::NodeId) {
+        let Some(configuration) = self.configuration(id) else {
+            return;
+        };
+        let lacks_write = (0..).zip(self.node(id).data).any(|(key, entry)| {
+            entry.map_or(Version::default(), |it| it.version) < self.bound(key, configuration)
+        });
+        if lacks_write {
+            self.fail(Violation::FalseComplete);
+        }
     }
 
     fn raise(&mut self, key: u8, root: u64, version: Version) {

@@ -80,6 +80,7 @@ fn reports(state: &SlotState, own: RingMember) -> Vec<PullReply> {
         predecessors: state.predecessors().to_vec(),
         is_full: false,
         top: state.top().cloned(),
+        complete: state.complete().cloned(),
         former_boots: Vec::new(),
     };
     state.answers().iter().cloned().chain([itself]).collect()

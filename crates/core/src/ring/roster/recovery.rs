@@ -159,6 +159,11 @@ impl Recovery {
                 .any(|it| self.answered.contains_key(&it.node_id))
     }
 
+    /// Whether a node has answered with a roster of this ring.
+    pub fn has_same_ring(&self, node: NodeId) -> bool {
+        self.answered.get(&node) == Some(&Some(self.newest.state.bootstrap))
+    }
+
     fn is_same_ring(&self, other: &DatedRoster) -> bool {
         other.state.bootstrap == self.newest.state.bootstrap
     }

@@ -285,6 +285,12 @@ impl Quorums {
         let intersects_writes = (owners + 1).saturating_sub(self.write(owners));
         intersects_writes.max(owners / 2 + 1)
     }
+
+    /// How many owners intersect every write quorum and every cover. Together they have every write that was
+    /// acknowledged in their configuration, and know of every later configuration that has acknowledged one.
+    pub fn witnesses(self, owners: usize) -> usize {
+        owners + 1 - self.write(owners).min(self.cover(owners))
+    }
 }
 
 /// Hashes the node id and boot id of each owner, in the order of the list and in little endian.

@@ -46,9 +46,12 @@ struct TransitionState {
     covered: Vec<Configuration>,
     /// Answers to this node's pulls in the present configuration.
     answers: Vec<PullReply>,
+    /// The highest configuration in which the answers had every earlier write, but were no cover.
+    complete: Option<Configuration>,
 }
 
-/// The part of a [`SlotState`] that survives a restart with a data directory. It lacks the answers to pulls.
+/// The part of a [`SlotState`] that survives a restart with a data directory. It lacks the answers to pulls, and
+/// what they have proved.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct SavedState {
     pub configuration: Configuration,
@@ -98,6 +101,8 @@ pub struct PullReply {
     pub is_full: bool,
     /// The highest configuration in which the answering node was full under its present boot id.
     pub top: Option<Configuration>,
+    /// The highest configuration in which the answering node had every earlier write without being full.
+    pub complete: Option<Configuration>,
     /// The boot ids whose successor the answering node is.
     pub former_boots: Vec<BootId>,
 }
@@ -140,7 +145,10 @@ pub struct LossEvidence<'a> {
 /// What the first owner does with its data when it declares the slot lost.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum AfterLoss {
-    /// The data includes every acknowledged write.
+    /// The data includes every acknowledged write, so nothing is lost.
+    Complete,
+    /// The data includes every write of the known configurations. An unknown one may have acknowledged others, which is
+    /// possible only if the write quorum is larger than a cover.
     KeepCopy,
     /// The data may still contain a key whose delete was acknowledged, so the node must discard the data.
     DropCopy,
@@ -178,7 +186,7 @@ impl SlotState {
             predecessors: saved.predecessors,
             carry: saved.carry,
             covered: saved.covered,
-            answers: Vec::new(),
+            ..TransitionState::default()
         };
         Self {
             configuration: saved.configuration,
@@ -249,6 +257,11 @@ impl SlotState {
     /// The highest configuration in which this node was full under its present boot id.
     pub const fn top(&self) -> Option<&Configuration> {
         self.top.as_ref()
+    }
+
+    /// The highest configuration in which this node had every earlier write without being full.
+    pub fn complete(&self) -> Option<&Configuration> {
+        self.motion.as_deref()?.complete.as_ref()
     }
 
     pub fn predecessors(&self) -> &[Configuration] {
@@ -378,6 +391,7 @@ impl SlotState {
             predecessors,
             is_full: self.is_full,
             top: self.top.clone(),
+            complete: self.complete().cloned(),
             former_boots: Vec::new(),
         })
     }
@@ -404,8 +418,18 @@ impl SlotState {
             self.become_full();
         } else {
             self.try_full(own, quorums);
+            self.try_complete(own, quorums);
         }
         self.is_full
+    }
+
+    /// Remembers that the data has every earlier write, because the nodes that have answered may exit before this node
+    /// can become full.
+    fn try_complete(&mut self, own: RingMember, quorums: Quorums) {
+        let needed = |owners| quorums.witnesses(owners);
+        if !self.is_full && walk::has_every_write(&self.reports(own, &[]), needed, &|_| false) {
+            self.motion.get_or_insert_default().complete = Some(self.configuration.clone());
+        }
     }
 
     /// Whether this node or an answer shows that the node of `member` has another boot id now.
@@ -447,7 +471,7 @@ impl SlotState {
             motion.covered.clear();
             if !self.configuration.names(own) {
                 motion.predecessors.clear();
-                motion.carry = None;
+                (motion.carry, motion.complete) = (None, None);
             }
         } else if !self.is_full && motion.predecessors.iter().any(|held| held < settled) {
             motion.predecessors.retain(|held| held >= settled);
@@ -494,7 +518,9 @@ impl SlotState {
         {
             return None;
         }
-        let after = if walk::has_every_write(&reports, quorums, has_ended) {
+        let after = if walk::has_every_write(&reports, |n| quorums.witnesses(n), has_ended) {
+            AfterLoss::Complete
+        } else if walk::has_every_write(&reports, |n| n + 1 - quorums.write(n), has_ended) {
             AfterLoss::KeepCopy
         } else {
             AfterLoss::DropCopy
@@ -531,12 +557,14 @@ impl SlotState {
             member: answer.by,
             predecessors: &answer.predecessors,
             top: answer.top.as_ref(),
+            complete: answer.complete.as_ref(),
             former_boots: &answer.former_boots,
         });
         let itself = walk::PeerReport {
             member: own,
             predecessors: self.predecessors(),
             top: self.top.as_ref(),
+            complete: self.complete(),
             former_boots,
         };
         peers.chain([itself]).collect()
@@ -570,6 +598,7 @@ impl TransitionState {
             && self.carry.is_none()
             && self.covered.is_empty()
             && self.answers.is_empty()
+            && self.complete.is_none()
     }
 }
 

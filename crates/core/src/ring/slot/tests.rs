@@ -223,10 +223,44 @@ fn one_of_two_restarts_and_the_other_keeps_its_data_in_a_new_root() {
         "only the first owner may"
     );
     let declared = a.declare_lost(A, QUORUMS, &evidence);
-    assert_eq!(declared, Some(AfterLoss::KeepCopy));
+    assert_eq!(declared, Some(AfterLoss::Complete));
     assert!(a.is_full() && a.configuration().root().generation == 1);
     assert!(b.follow(a.grant(), B_RESTARTED), "a higher root");
     assert!(pull((&mut b, B_RESTARTED), (&mut a, A)));
+}
+
+/// A is down. C and then B hand the slot over, exit, and return empty. At last A returns empty.
+#[test]
+fn finished_handoffs_prove_all_writes_although_their_sources_have_ended() {
+    let (a2, c2) = (member(1, 2), member(3, 2));
+    let move_to = |number, owners: &[RingMember], nodes: [(&mut SlotState, RingMember); 2]| {
+        for (state, own) in nodes {
+            assert!(state.adopt(config(number, owners), own, QUORUMS));
+        }
+    };
+    let (mut b, mut c) = (formed(&[A, B, C], B), formed(&[A, B, C], C));
+    move_to(2, &[A, B], [(&mut b, B), (&mut c, C)]);
+    assert!(pull((&mut b, B), (&mut c, C)));
+
+    let mut c = SlotState::join(b.grant(), c2).unwrap();
+    move_to(3, &[A, c2], [(&mut b, B), (&mut c, c2)]);
+    let without_handoff = c.clone();
+    assert!(!pull((&mut c, c2), (&mut b, B)), "a cover needs A");
+
+    for (mut c, expected) in [
+        (c, AfterLoss::Complete),
+        (without_handoff, AfterLoss::DropCopy),
+    ] {
+        let mut a = SlotState::join(c.grant(), a2).unwrap();
+        move_to(4, &[a2, c2], [(&mut a, a2), (&mut c, c2)]);
+        assert!(!pull((&mut a, a2), (&mut c, c2)));
+        let evidence = LossEvidence {
+            replies_needed: 2,
+            former_boots: &[],
+            has_ended: &|member| member == A || member == C,
+        };
+        assert_eq!(a.declare_lost(a2, QUORUMS, &evidence), Some(expected));
+    }
 }
 
 #[test]

@@ -22,6 +22,8 @@ pub(super) struct PeerReport<'a> {
     pub(super) predecessors: &'a [Configuration],
     /// The highest configuration in which the answering node was full under its present boot id.
     pub(super) top: Option<&'a Configuration>,
+    /// The highest configuration in which the answering node had every earlier write without being full.
+    pub(super) complete: Option<&'a Configuration>,
     /// The boot ids whose successor the answering node is.
     pub(super) former_boots: &'a [BootId],
 }
@@ -111,6 +113,7 @@ pub(super) fn may_still_cover(
             member: *owner,
             predecessors: &[],
             top: top.filter(|top| top.names(*owner)),
+            complete: None,
             former_boots: &[],
         });
         let possible: Vec<_> = reports.iter().copied().chain(answers).collect();
@@ -120,27 +123,27 @@ pub(super) fn may_still_cover(
     !offline.is_empty() && tops.any(covers_if_full_in)
 }
 
-/// Whether the answers include every acknowledged write although the slot is lost (end of rule 16).
+/// Whether the answers include every acknowledged write, although they may contain no cover (end of rule 16). `needed`
+/// returns how many owners of a configuration with this number of owners must have answered.
 ///
-/// This requires that, for each predecessor in the answers, enough of its owners have answered to intersect each of its
-/// write quorums.
+/// The writes below a node's `top` or `complete` are in that node's data, so lower configurations need no answers. Their
+/// owners may have handed the slot over and exited.
 pub(super) fn has_every_write(
     reports: &[PeerReport<'_>],
-    quorums: Quorums,
+    needed: impl Fn(usize) -> usize,
     has_ended: HasEnded<'_>,
 ) -> bool {
-    let has_base = tops(reports).next().is_some()
-        || predecessors(reports).any(Configuration::is_first_of_root);
-    has_base
-        && predecessors(reports).all(|held| {
-            let owners = held.owners().len();
-            has_owners(
-                held,
-                owners + 1 - quorums.write(owners),
-                reports.iter(),
-                has_ended,
-            )
-        })
+    let is_answered =
+        |it: &Configuration| has_owners(it, needed(it.owners().len()), reports.iter(), has_ended);
+    let are_answered_from = |base: &Configuration| {
+        let mut above = predecessors(reports).filter(|it| *it >= base);
+        above.all(is_answered)
+    };
+    let first = || predecessors(reports).find(|it| it.is_first_of_root());
+    // A node that leaves `complete` does not always list it as a predecessor.
+    let complete = reports.iter().filter_map(|it| it.complete).max();
+    (tops(reports).max().or_else(first)).is_some_and(are_answered_from)
+        || complete.is_some_and(|it| is_answered(it) && are_answered_from(it))
 }
 
 /// All configurations in the answers, sorted and without duplicates.

@@ -12,7 +12,11 @@ use shard_cache_membership::identity::NodeId;
 
 use super::{Cell, SlotTable};
 use crate::{
-    ring::{RingMember, slot::Quorums, slot::SlotState},
+    key::Slot,
+    ring::{
+        RingMember,
+        slot::{Configuration, Quorums, SlotState},
+    },
     slot_set::SlotSet,
 };
 
@@ -35,6 +39,15 @@ impl Availability {
     pub const fn unavailable(&self) -> usize {
         self.copying + self.waiting
     }
+}
+
+/// An earlier configuration of a slot whose failed owners keep the present owners from becoming full.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Stall {
+    pub owners: u8,
+    /// The owners that have not failed.
+    pub remaining: u8,
+    pub cover: u8,
 }
 
 /// What a slot needs before it has a quorum.
@@ -90,15 +103,75 @@ impl SlotTable {
         availability
     }
 
-    /// Counts the slots that have a cover only with the data of an earlier boot id of this node, if the other nodes with
-    /// data are those in `active`.
+    /// Why a slot cannot get a quorum until a failed member returns, or the slot is declared lost.
+    pub fn stall(&self, slot: Slot, has_failed: impl Fn(RingMember) -> bool) -> Option<Stall> {
+        let cell = self.cells.get(slot.index())?;
+        let state = cell.state.as_ref()?;
+        if cell.full.iter().any(|it| !has_failed(*it)) {
+            return None;
+        }
+        let count = |number: usize| u8::try_from(number).unwrap_or(u8::MAX);
+        let needed = state.predecessors().iter();
+        let mut stalls = needed
+            .filter(|it| Some(*it) >= state.top())
+            .map(|it| Stall {
+                owners: count(it.owners().len()),
+                remaining: count(it.owners().iter().filter(|it| !has_failed(**it)).count()),
+                cover: count(self.quorums.cover(it.owners().len())),
+            });
+        stalls.find(|it| it.remaining < it.cover)
+    }
+
+    /// The slots that are not settled.
+    pub const fn unsettled(&self) -> &SlotSet {
+        &self.unsettled
+    }
+
+    /// Counts the slots that one of `nodes` has owned, and whose acknowledged writes the reachable members cannot prove.
+    /// Also returns the unreachable members that these slots need.
+    pub fn slots_needing(
+        &self,
+        nodes: &BTreeSet<NodeId>,
+        is_reached: impl Fn(RingMember) -> bool,
+    ) -> (usize, BTreeSet<NodeId>) {
+        let (mut slots, mut needed) = (0, BTreeSet::new());
+        for (slot, cell) in self.all_slots().zip(&self.cells) {
+            let wanted = self.ring.as_ref().map(|it| super::owners_of(it, slot));
+            let lists = match &cell.state {
+                Some(state) => {
+                    let base = state.top().max(state.complete());
+                    let has_full = cell.full.iter().any(|it| is_reached(*it));
+                    let below = state.predecessors().iter();
+                    let below = below.filter(|it| !has_full && Some(*it) >= base);
+                    let all = below.chain([state.configuration()]);
+                    all.map(Configuration::owners).collect()
+                }
+                None => Vec::from_iter(wanted.as_deref()),
+            };
+            let unproven = lists.into_iter().filter(|owners| {
+                let reached = owners.iter().filter(|it| is_reached(**it));
+                reached.count() < self.quorums.witnesses(owners.len())
+            });
+            let absent = unproven.flatten().filter(|it| !is_reached(**it));
+            let absent = BTreeSet::from_iter(absent.map(|it| it.node_id));
+            if !absent.is_disjoint(nodes) {
+                slots += 1;
+                needed.extend(absent);
+            }
+        }
+        (slots, needed)
+    }
+
+    /// Counts the slots whose acknowledged writes may be only in the data of an earlier boot id of this node, if the other
+    /// nodes with data are those in `active`.
     pub fn slots_needing_former_self(&self, active: &BTreeSet<NodeId>) -> usize {
         let is_former_self = |it: &RingMember| {
             it.node_id == self.own.node_id && *it != self.own && !self.forgotten.contains(it)
         };
         let needs_it = |owners: &[RingMember]| {
             let others = owners.iter().filter(|it| active.contains(&it.node_id));
-            owners.iter().any(is_former_self) && others.count() < self.quorums.cover(owners.len())
+            owners.iter().any(is_former_self)
+                && others.count() < self.quorums.witnesses(owners.len())
         };
         let states = self.cells.iter().filter_map(|cell| cell.state.as_ref());
         let needing = states.filter(|state| {
@@ -238,6 +311,37 @@ mod tests {
         assert_eq!(table.slots_needing_former_self(&both), 0);
         table.forget([member(1)].into_iter());
         assert_eq!(table.slots_needing_former_self(&one), 0);
+    }
+
+    #[test]
+    fn slots_need_a_member_only_if_the_reachable_owners_cannot_prove_their_writes() {
+        let (table, ids) = (table(), |it: &[u64]| {
+            BTreeSet::from_iter(it.iter().map(|it| member(*it).node_id))
+        });
+        let needing = |nodes: &[u64], reached: &[u64]| {
+            table.slots_needing(&ids(nodes), |it| reached.iter().any(|id| member(*id) == it))
+        };
+        assert_eq!(needing(&[3], &[1, 2]), (0, ids(&[])));
+        assert_eq!(needing(&[3], &[1]), (usize::from(SLOTS), ids(&[2, 3])));
+        assert_eq!(needing(&[4], &[1]), (0, ids(&[])));
+    }
+
+    #[test]
+    fn a_slot_stalls_if_failed_owners_leave_its_predecessor_without_a_cover() {
+        let mut table = table();
+        move_to(&mut table, &[1, 4, 5]);
+        let stall =
+            |failed: &[u64]| table.stall(Slot(0), |it| failed.iter().any(|id| member(*id) == it));
+        assert_eq!(stall(&[2]), None);
+        let (owners, remaining, cover) = (3, 1, 2);
+        assert_eq!(
+            stall(&[2, 3]),
+            Some(Stall {
+                owners,
+                remaining,
+                cover
+            })
+        );
     }
 
     #[test]

@@ -84,6 +84,8 @@ pub struct Reply {
     pub grant: Option<JoinState>,
     /// The highest configuration in which the replying node was full under its present boot id.
     pub top: Option<Configuration>,
+    /// In the answer to a pull, the highest configuration in which the node had every earlier write without being full.
+    pub complete: Option<Configuration>,
     /// Whether this answers a pull. The replying node is then in the configuration of the question, and never answers
     /// in a lower one again.
     pub is_answered: bool,
@@ -346,6 +348,7 @@ impl SlotTable {
             slot: question.slot,
             grant: None,
             top: None,
+            complete: None,
             is_answered: false,
             is_settled: false,
             summary: 0,
@@ -375,6 +378,7 @@ impl SlotTable {
         }
         reply.grant = Some(grant);
         if reply.is_answered {
+            reply.complete = state.complete().cloned();
             reply.former_boots = self.announced_former_boots().to_vec();
         }
         Some(reply)
@@ -402,6 +406,7 @@ impl SlotTable {
             },
             is_full: grant.is_full,
             top: reply.top.clone(),
+            complete: reply.complete.clone(),
             former_boots: reply.former_boots.clone(),
         };
         if state.take_reply(asked, answer, own, quorums) {

@@ -2,7 +2,7 @@
 
 use shard_cache_membership::identity::BootId;
 
-use super::{Cell, SlotTable};
+use super::{Cell, DropReason, SlotTable};
 use crate::{
     key::Slot,
     ring::slot::{SlotState, state::SavedState},
@@ -28,7 +28,7 @@ impl SlotTable {
         Some(SavedSlot {
             state: self.state(slot)?.saved(),
             is_settled: !self.unsettled.contains(slot),
-            is_dropped: self.drops.contains(slot),
+            is_dropped: self.drops.contains_key(&slot),
         })
     }
 
@@ -38,7 +38,7 @@ impl SlotTable {
         self.former_boots = former_boots;
         for (slot, saved) in self.all_slots().zip(slots) {
             let Some(saved) = saved else {
-                self.drops.insert(slot);
+                self.drops.insert(slot, DropReason::NotInLog);
                 continue;
             };
             self.cells[slot.index()] = Cell {
