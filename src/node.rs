@@ -18,6 +18,7 @@ mod redis_addresses;
 mod redis_directory;
 mod redis_ports;
 mod ring_controller;
+mod ring_gate;
 mod safety;
 mod seed_failures;
 mod seed_watch;
@@ -55,7 +56,7 @@ pub use build::BackgroundTasks;
 pub use data_directory::{DataDirectory, Mismatch};
 pub use drain::Drained;
 pub use duplicate_node::DuplicateNode;
-use duplicate_node::{OwnIdentity, Search};
+use duplicate_node::{OwnIdentity, Search, Seeds};
 use memory::MemoryWatch;
 use seed_watch::SeedWatch;
 use status::NodeStatus;
@@ -232,7 +233,7 @@ impl Node {
             dialer: &*dialer,
             resolver,
         };
-        let clock = search.run().await?;
+        let Seeds { clock, ring } = search.run().await?;
         let correction_millis = clock.map_or(0, clocks::start_correction);
         let machine = Machine {
             runtimes: named(&dependencies.io_threads),
@@ -270,6 +271,7 @@ impl Node {
             for bump in [&mut setup.identity.bump, &mut setup.record.bump] {
                 *bump = bump.saturating_add_signed(correction_millis);
             }
+            setup.is_newcomer &= ring.is_none();
             driver::start(gossip, setup, dependencies.resolver, protection)
         };
         let (node, tasks) = Self::build(
@@ -279,6 +281,9 @@ impl Node {
             core_dependencies,
             membership,
         )?;
+        if let Some(ring) = ring {
+            node.status.ring_controller.state_exchange.gate.choose(ring);
+        }
         node.serve(sockets.listeners, &advertised, io_threads, registry)
             .await;
         node.run(tasks);

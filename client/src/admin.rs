@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use shard_cache_proto::cluster::{
     AcceptLossesRequest, AcceptLossesResponse, DiagnosticsRequest, DiagnosticsResponse,
-    DrainProgress, DrainRequest, DropHintsRequest, DropHintsResponse, ForgetRequest,
-    ForgetResponse, ListHintsRequest, ListHintsResponse, ReloadRequest, ReloadResponse,
-    SafeToStopRequest, SafeToStopResponse, SetLogLevelRequest, SetLogLevelResponse,
+    DiscardRingRequest, DiscardRingResponse, DrainProgress, DrainRequest, DropHintsRequest,
+    DropHintsResponse, ForgetRequest, ForgetResponse, ListHintsRequest, ListHintsResponse,
+    ReloadRequest, ReloadResponse, SafeToStopRequest, SafeToStopResponse, SetLogLevelRequest,
+    SetLogLevelResponse,
 };
 use tonic::{Code, Streaming};
 
@@ -160,6 +161,20 @@ impl Client {
             accept_losses,
         };
         let call = admin.forget(request(message, self.timeout));
+        self.with_endpoint(bounded(self.timeout, call).await)
+    }
+
+    /// Deletes all keys of the node's ring, whose nodes then join the other ring that they are in contact with. `ring` is
+    /// the id of the node's ring. This is an [operator command](Self#operator-commands).
+    ///
+    /// # Errors
+    /// See [`ClientError`]. The node refuses unless it has this ring, and reports the problem `foreign_ring`.
+    pub async fn discard_ring(&self, ring: &str) -> Result<DiscardRingResponse, ClientError> {
+        let mut admin = self.admin.clone();
+        let message = DiscardRingRequest {
+            ring: ring.to_owned(),
+        };
+        let call = admin.discard_ring(request(message, self.timeout));
         self.with_endpoint(bounded(self.timeout, call).await)
     }
 

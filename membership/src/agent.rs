@@ -18,6 +18,7 @@ mod departure;
 mod duplicates;
 mod effects;
 mod inputs;
+mod strangers;
 mod time;
 mod upkeep;
 
@@ -118,6 +119,8 @@ pub enum Input<'a> {
     MergeState(&'a [u8]),
     /// Sets a new boot id, because the node has discarded its data.
     ChangeBoot(BootId),
+    /// Sets a new boot id and forgets all members, because the node moves to another cluster.
+    StartOver(BootId),
     /// Leaves the cluster gracefully and permanently. The agent first announces that it is leaving. It leaves as soon
     /// as other members have confirmed the announcement, or when `within` has passed.
     Leave {
@@ -202,6 +205,8 @@ pub struct Agent {
     record_sent: Option<Duration>,
     /// Whether this node knows no other member that is alive or suspect.
     is_only_member: bool,
+    /// Whether this node belongs to no cluster yet.
+    is_newcomer: bool,
     incarnation: u16,
     /// Members that were suspect at the last tick.
     suspects: Vec<NodeId>,
@@ -262,6 +267,7 @@ impl Agent {
             record_due: Some(at),
             record_sent: None,
             is_only_member: true,
+            is_newcomer: true,
             incarnation: 0,
             suspects: Vec::new(),
             next_prune: at + PRUNE_INTERVAL,
@@ -299,6 +305,10 @@ impl Agent {
             Input::MergeState(bytes) => self.merge_state(now, bytes).map_err(InputError::from),
             Input::ChangeBoot(boot_id) => {
                 self.change_boot(now, boot_id);
+                Ok(())
+            }
+            Input::StartOver(boot_id) => {
+                self.start_over(now, boot_id);
                 Ok(())
             }
             Input::Leave { within } => {

@@ -131,14 +131,14 @@ impl WireContext {
     }
 }
 
-/// The sender of a payload, if its identity is valid.
+/// The header of a payload, if the identity of its sender is valid.
 pub(crate) fn check_sender(
     context: &WireContext,
     mut payload: &[u8],
-) -> Result<NodeIdentity, Rejection> {
+) -> Result<Header<NodeIdentity>, Rejection> {
     let header: Header<NodeIdentity> = decode(&mut payload).map_err(|_| Rejection::Junk)?;
     context.check_identity(&header.src)?;
-    Ok(header.src)
+    Ok(header)
 }
 
 /// Encodes a node's description of itself for a custom broadcast: data that foca appends to gossip datagrams.

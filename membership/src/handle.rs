@@ -57,6 +57,14 @@ pub(crate) enum Command {
         boot_id: BootId,
         reply: Reply<()>,
     },
+    StartOver {
+        boot_id: BootId,
+        reply: Reply<()>,
+    },
+    SetNewcomer {
+        is_newcomer: bool,
+        reply: Reply<()>,
+    },
     ExportState {
         reply: Reply<Vec<u8>>,
     },
@@ -117,6 +125,18 @@ impl Handle {
     /// Sets a new boot id after the node has discarded its data.
     pub async fn change_boot(&self, boot_id: BootId) -> Result<(), CommandError> {
         self.ask(|reply| Command::ChangeBoot { boot_id, reply })
+            .await
+    }
+
+    /// Sets a new boot id and forgets all members, because the node moves to another cluster.
+    pub async fn start_over(&self, boot_id: BootId) -> Result<(), CommandError> {
+        self.ask(|reply| Command::StartOver { boot_id, reply })
+            .await
+    }
+
+    /// See [`crate::agent::Agent::set_newcomer`].
+    pub async fn set_newcomer(&self, is_newcomer: bool) -> Result<(), CommandError> {
+        self.ask(|reply| Command::SetNewcomer { is_newcomer, reply })
             .await
     }
 

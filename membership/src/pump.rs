@@ -84,6 +84,8 @@ pub struct Setup {
     /// The nodes to contact for joining the cluster, as `host:port`. Only the first [`crate::seeds::SEEDS_MAX`] are
     /// used.
     pub seeds: Vec<String>,
+    /// Whether the node belongs to no cluster yet, so that any seed may accept it.
+    pub is_newcomer: bool,
     /// Seed of the agent's random number generator. In production, it comes from the operating system.
     pub rng_seed: u64,
     /// How long the node keeps gossiping that it has left before [`Handle::leave`] returns.
@@ -131,13 +133,14 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
         let (push_pulls, push_pull_receiver) = mpsc::channel(PUSH_PULL_TARGETS_MAX);
         let seed_interval = setup.config.seed_interval;
         let guard = DatagramGuard::new(protection, setup.process_id);
-        let agent = Agent::new(
+        let mut agent = Agent::new(
             setup.config,
             setup.identity,
             setup.record,
             SmallRng::seed_from_u64(setup.rng_seed),
             time.now(),
         )?;
+        agent.set_newcomer(setup.is_newcomer);
         let counters = Arc::clone(agent.counters());
         let (view_sender, views) = watch::channel(Arc::clone(agent.current_view()));
         let (duplicate_sender, duplicates) = watch::channel(None);
@@ -241,6 +244,15 @@ impl<D: Datagrams, T: Time> Pump<D, T> {
             }
             Command::ChangeBoot { boot_id, reply } => {
                 self.input(Input::ChangeBoot(boot_id));
+                let _ = reply.send(());
+            }
+            Command::StartOver { boot_id, reply } => {
+                self.input(Input::StartOver(boot_id));
+                self.flush();
+                let _ = reply.send(());
+            }
+            Command::SetNewcomer { is_newcomer, reply } => {
+                self.agent.set_newcomer(is_newcomer);
                 let _ = reply.send(());
             }
             Command::ExportState { reply } => {

@@ -117,6 +117,10 @@ impl RecordTable {
         });
     }
 
+    pub(crate) fn clear_others(&mut self) {
+        self.others.clear();
+    }
+
     /// All records: this node's own first, then the others by node id.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &Arc<NodeRecord>> {
         std::iter::once(&self.own).chain(self.others())

@@ -52,6 +52,7 @@ fn setup(address: SocketAddr, name: &str, boot: u64, seeds: Vec<String>) -> Setu
         identity: NodeIdentity::new(address, record.node_id, BootId(boot), wall_millis()),
         record,
         seeds,
+        is_newcomer: true,
         rng_seed: boot,
         leave_linger: Duration::from_millis(300),
     }

@@ -5,9 +5,9 @@ use std::{net::SocketAddr, time::Duration};
 use futures_core::Stream;
 use futures_util::stream;
 use shard_cache_proto::cluster::{
-    AcceptLossesResponse, DiagnosticsResponse, DrainProgress, DropHintsRequest, DropHintsResponse,
-    ForgetRequest, ForgetResponse, ListHintsResponse, ReloadResponse, SafeToStopResponse,
-    SetLogLevelResponse,
+    AcceptLossesResponse, DiagnosticsResponse, DiscardRingResponse, DrainProgress,
+    DropHintsRequest, DropHintsResponse, ForgetRequest, ForgetResponse, ListHintsResponse,
+    ReloadResponse, SafeToStopResponse, SetLogLevelResponse,
 };
 use tokio::sync::watch;
 use tonic::{Code, Status};
@@ -36,6 +36,9 @@ pub trait AdminActions: Send + Sync + 'static {
 
     /// Removes members permanently and informs the other members, within a bounded time.
     fn forget(&self, request: ForgetRequest) -> BoxFuture<Result<ForgetResponse, AdminError>>;
+
+    /// Deletes the keys of this node's ring, whose id is `ring`. Its nodes join the other ring that they are in contact with.
+    fn discard_ring(&self, ring: &str) -> BoxFuture<Result<DiscardRingResponse, AdminError>>;
 
     /// Accepts that slots (parts of the key space) have lost acknowledged writes, so that they serve requests again,
     /// without the lost data. Needed only with `cluster.on_loss: manual`. Informs the other members.
@@ -98,14 +101,23 @@ pub enum AdminError {
     /// `needed` has the names of the offline members whose data the slots need.
     #[error(
         "{slots} of {total} slots would lose their keys, because they need the data of {needed}. To save them, start these \
-         nodes again with their data, and remove one at a time with `shard-cache node drain`. If their data is lost, add \
-         --accept-losses, which deletes the keys of these slots"
+         nodes again with their data, and remove one at a time with `shard-cache node drain`. If their data is lost, delete \
+         the keys of these slots with --accept-losses"
     )]
     LosesSlots {
         slots: usize,
         total: u16,
         needed: String,
     },
+    #[error(
+        "this node is in contact with no other ring: send the command to a node for which `cluster health` reports one"
+    )]
+    NoOtherRing,
+    /// Only the operator of a ring may discard it.
+    #[error(
+        "this node has the ring {own}, not `{ring}`: send the command to a node of the ring that gives up its keys"
+    )]
+    NotOwnRing { own: String, ring: String },
     #[error("{name} is the only member of the ring")]
     OnlyMember { name: String },
     /// This node has not joined a ring yet, or is leaving it.
@@ -138,6 +150,8 @@ impl From<AdminError> for Status {
             }
             AdminError::NotDown { .. }
             | AdminError::LosesSlots { .. }
+            | AdminError::NoOtherRing
+            | AdminError::NotOwnRing { .. }
             | AdminError::OnlyMember { .. }
             | AdminError::NoRing { .. }
             | AdminError::NoConsole { .. }

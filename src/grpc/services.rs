@@ -5,8 +5,8 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use http_body::Body;
 use shard_cache_proto::cluster::{
-    AcceptLossesRequest, DiagnosticsRequest, DrainRequest, DropHintsRequest, ForgetRequest,
-    HistoryRequest, ListHintsRequest, MembersRequest, OwnersRequest, ReloadRequest,
+    AcceptLossesRequest, DiagnosticsRequest, DiscardRingRequest, DrainRequest, DropHintsRequest,
+    ForgetRequest, HistoryRequest, ListHintsRequest, MembersRequest, OwnersRequest, ReloadRequest,
     SafeToStopRequest, SetLogLevelRequest, StatusRequest, UsageRequest,
 };
 use tonic::Status;
@@ -123,6 +123,13 @@ impl Router {
                     Ok(admin.forget(request).await?)
                 };
                 call.unary(small, forget).await
+            }
+            "/shardcache.v1.Admin/DiscardRing" => {
+                let discard_ring = async |request: DiscardRingRequest| {
+                    expect_operator()?;
+                    Ok(admin.discard_ring(&request.ring).await?)
+                };
+                call.unary(small, discard_ring).await
             }
             "/shardcache.v1.Admin/AcceptLosses" => {
                 let accept_losses = async |_: AcceptLossesRequest| {

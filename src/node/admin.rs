@@ -21,7 +21,7 @@ use crate::{
     hints::TargetHints,
     peer::PeerQueries as _,
     protocol::Feature,
-    ring::RingMember,
+    ring::{RingMember, affiliation::Cause},
     transport::CallError,
 };
 
@@ -119,6 +119,35 @@ impl AdminActions for NodeStatus {
                 told,
                 untold,
             })
+        })
+    }
+
+    fn discard_ring(&self, id: &str) -> BoxFuture<Result<pb::DiscardRingResponse, AdminError>> {
+        let (state_exchange, id) = (self.ring_controller.state_exchange.clone(), id.to_owned());
+        Box::pin(async move {
+            let (ring, other) = state_exchange
+                .gate
+                .conflict(false)
+                .ok_or(AdminError::NoOtherRing)?;
+            if ring.to_string() != id {
+                return Err(AdminError::NotOwnRing {
+                    own: ring.to_string(),
+                    ring: id,
+                });
+            }
+            let cause = Cause::Discarded;
+            let given_way = state_exchange.command(|done| CommandEvent::GiveWay {
+                ring,
+                other,
+                cause,
+                done,
+            });
+            match given_way.await {
+                Some(true) => Ok(pb::DiscardRingResponse {
+                    joined_ring: other.ring.to_string(),
+                }),
+                Some(false) | None => Err(AdminError::Stopped),
+            }
         })
     }
 

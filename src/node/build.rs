@@ -130,12 +130,13 @@ impl Node {
         if directory.is_some() {
             record.attachment = RECOVERING.to_vec();
         }
-        let setup = membership_setup(
+        let mut setup = membership_setup(
             config,
             record,
             advertised,
             (process_id.0, gossip.next_u64()),
         );
+        setup.is_newcomer = own.boot_id == process_id;
         let (membership, targets) = membership(setup)?;
 
         let node_clock = Arc::new(NodeClock::new(dependencies.clock));
@@ -557,6 +558,7 @@ fn membership_setup(
         process_id,
         record,
         seeds: config.cluster.seeds.clone(),
+        is_newcomer: true,
         rng_seed,
         leave_linger: LEAVE_LINGER,
     }

@@ -36,10 +36,14 @@ use shard_cache_membership::{
 use thiserror::Error;
 use tokio::sync::watch;
 
-use super::push_pull::inquire;
+use super::{
+    push_pull::inquire,
+    ring_gate::{RingAt, affiliation_of},
+};
 use crate::{
     clock::{BoxFuture, Clock},
     clock_skew::{self, Sample},
+    ring::Bootstrap,
     transport::{
         PeerTransport,
         dial::Dialer,
@@ -130,6 +134,16 @@ struct NodeResponse {
     response: InquiryResponse,
     /// `None` if the node does not report its time.
     clock: Option<Sample>,
+    ring: Option<Bootstrap>,
+}
+
+/// What the seeds have answered.
+#[derive(Clone, Copy, PartialEq, Debug)]
+pub(super) struct Seeds {
+    /// The median difference between this node's clock and those of the seeds. `None` if no seed has answered.
+    pub(super) clock: Option<Sample>,
+    /// The ring to join.
+    pub(super) ring: Option<RingAt>,
 }
 
 /// Search for duplicates before the node starts.
@@ -149,20 +163,18 @@ impl Search<'_> {
     /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`], and
     /// with a data directory up to [`SILENT_MEMBER_WAIT`] more. Cancel-safe.
     ///
-    /// Returns the median difference between this node's clock and those of the seeds. `None` if no seed has answered.
-    ///
     /// # Errors
     /// The duplicate that answered.
-    pub(super) async fn run(&self) -> Result<Option<Sample>, DuplicateNode> {
+    pub(super) async fn run(&self) -> Result<Seeds, DuplicateNode> {
         let give_up = self.clock.monotonic() + SILENT_MEMBER_WAIT;
         let mut awaited = None;
         loop {
-            let (clock, silent) = self.ask_all().await?;
+            let (seeds, silent) = self.ask_all().await?;
             let Some(address) = silent.filter(|_| self.has_data_directory) else {
-                return Ok(clock);
+                return Ok(seeds);
             };
             if self.clock.monotonic() >= give_up {
-                return Ok(clock);
+                return Ok(seeds);
             }
             if awaited.replace(address).is_none() {
                 tracing::info!(%address, "waiting until the member with this node's name answers or is marked as down");
@@ -171,13 +183,22 @@ impl Search<'_> {
         }
     }
 
-    /// Returns the difference of the clocks, and the address of a member with this node's name that has not answered
+    /// Returns the answers of the seeds, and the address of a member with this node's name that has not answered
     /// although no seed has marked it as down.
-    async fn ask_all(&self) -> Result<(Option<Sample>, Option<SocketAddr>), DuplicateNode> {
+    async fn ask_all(&self) -> Result<(Seeds, Option<SocketAddr>), DuplicateNode> {
         let mut suspects: BTreeSet<SocketAddr> = BTreeSet::new();
         let node_id = NodeId::of_name(&self.claim.name);
         let seeds = self.seed_addresses().await;
-        let responses = join_all(seeds.into_iter().map(|seed| self.ask(seed))).await;
+        let mut responses = join_all(seeds.into_iter().map(|seed| self.ask(seed))).await;
+        let ring = self.choose_ring(&responses);
+        let is_foreign = |it: &NodeResponse| {
+            it.queried != self.claim.address
+                && it
+                    .ring
+                    .zip(ring)
+                    .is_some_and(|(theirs, ours)| theirs != ours.ring)
+        };
+        responses.retain(|it| !it.as_ref().is_some_and(is_foreign));
         for NodeResponse { response, .. } in responses.iter().flatten() {
             suspects.extend(response.named(node_id).map(NodeIdentity::peer_addr));
         }
@@ -198,12 +219,40 @@ impl Search<'_> {
         let duplicate = responses
             .iter()
             .flatten()
+            .filter(|it| !is_foreign(it))
             .find_map(|it| self.claim.find_duplicate(it.queried, &it.response.by, None));
         let silent = present.filter(|address| {
             let mut answered = responses.iter().flatten().map(|it| it.queried);
             *address != self.claim.address && !answered.any(|it| it == *address)
         });
-        duplicate.map_or(Ok((clock, silent)), Err)
+        duplicate.map_or(Ok((Seeds { clock, ring }, silent)), Err)
+    }
+
+    /// If the seeds are in several rings, another cluster has got an address of this one. Prefers a ring that knows this
+    /// node by name and address, then that of most seeds, then one that knows the name.
+    fn choose_ring(&self, responses: &[Option<NodeResponse>]) -> Option<RingAt> {
+        let (node_id, responses) = (
+            NodeId::of_name(&self.claim.name),
+            responses.iter().flatten(),
+        );
+        let rank = |seed: &&NodeResponse| {
+            let namesakes =
+                Vec::from_iter(seed.response.named(node_id).map(NodeIdentity::peer_addr));
+            let seeds = responses.clone().filter(|it| it.ring == seed.ring).count();
+            (
+                namesakes.contains(&self.claim.address),
+                seeds,
+                !namesakes.is_empty(),
+            )
+        };
+        let seed = responses
+            .clone()
+            .filter(|it| it.ring.is_some())
+            .max_by_key(rank)?;
+        Some(RingAt {
+            ring: seed.ring?,
+            address: seed.queried,
+        })
     }
 
     async fn seed_addresses(&self) -> BTreeSet<SocketAddr> {
@@ -240,6 +289,7 @@ impl Search<'_> {
         let round_trip = now.monotonic.saturating_sub(begun);
         Some(NodeResponse {
             queried: address,
+            ring: affiliation_of(&state, cluster_id).and_then(|it| it.ring),
             response: inquiry::decode_response(cluster_id, &state.members).ok()?,
             clock: (time.millis() > 0).then(|| Sample::of_reply(time.millis(), now, round_trip)),
         })

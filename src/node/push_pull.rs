@@ -14,11 +14,13 @@ use shard_cache_membership::{
 use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
+use super::ring_gate::{RingAt, RingGate, affiliation_of};
 use crate::{
     context::NodeContext,
     frontend::AdminError,
     ring::{
-        RingMember,
+        Bootstrap, RingMember,
+        affiliation::{Cause, Verdict},
         operator_commands::OperatorCommands,
         roster::{DatedRoster, LogReport, RosterState},
     },
@@ -87,8 +89,8 @@ impl fmt::Display for RecoveryPhase {
                 missing(members)
             ),
             Self::OtherRing => f.write_str(
-                "other nodes have formed a new ring without this node's data: restart them with their data directories, or \
-                 run `shard-cache cluster accept-losses`",
+                "other nodes have formed a new ring without this node's data: restart them with their data directories. As a \
+                 last resort, delete the keys in this node's log with `shard-cache cluster accept-losses`",
             ),
         }
     }
@@ -98,7 +100,8 @@ fn missing(members: &[(RingMember, String)]) -> String {
     let mut names = Vec::from_iter(members.iter().map(|it| it.1.as_str()));
     names.sort_unstable();
     format!(
-        "missing: {}. If one will not return, run `shard-cache cluster forget NODE`",
+        "missing: {}. Check the network, because this node may be the one that is cut off, and start them if stopped. \
+         `shard-cache cluster health` lists further steps",
         names.join(", ")
     )
 }
@@ -158,6 +161,13 @@ pub(super) enum CommandEvent {
         accepts_losses: bool,
         done: oneshot::Sender<Result<usize, AdminError>>,
     },
+    /// This node gives up `ring` for another one. The result says whether it has.
+    GiveWay {
+        ring: Bootstrap,
+        other: RingAt,
+        cause: Cause,
+        done: oneshot::Sender<bool>,
+    },
     /// An operator accepts that some slots have lost acknowledged writes, so that these slots serve requests again.
     /// Needed if `cluster.on_loss` is `manual`.
     AcceptLosses { done: oneshot::Sender<()> },
@@ -169,6 +179,8 @@ pub(super) enum CommandEvent {
 pub(super) struct StateExchange {
     membership: Handle,
     wal: Wal,
+    pub(super) gate: RingGate,
+    cluster_id: Arc<str>,
     rings: mpsc::Sender<RingOffer>,
     commands: mpsc::Sender<CommandEvent>,
     /// Encoded state of the roster, which lists the members of the ring. Empty before the first ring.
@@ -186,7 +198,12 @@ pub(super) struct StateReceivers {
 }
 
 impl StateExchange {
-    pub(super) fn new(membership: Handle, wal: Wal) -> (Self, StateReceivers) {
+    pub(super) fn new(
+        membership: Handle,
+        wal: Wal,
+        gate: RingGate,
+        cluster_id: &str,
+    ) -> (Self, StateReceivers) {
         let (rings, ring_receiver) = mpsc::channel(QUEUE_MAX);
         let (commands, command_receiver) = mpsc::channel(QUEUE_MAX);
         let state_exchange = Self {
@@ -194,6 +211,8 @@ impl StateExchange {
             rings,
             commands,
             wal,
+            gate,
+            cluster_id: cluster_id.into(),
             own_ring: Arc::default(),
             own_recovery: Arc::default(),
             known_commands: Arc::default(),
@@ -209,7 +228,8 @@ impl StateExchange {
     ///
     /// # Errors
     /// If the membership has stopped.
-    pub(super) async fn own_state(&self) -> Result<PushPull, String> {
+    async fn own_state(&self) -> Result<PushPull, String> {
+        let affiliation = self.gate.own().encode().into();
         let members = self.membership.export_state().await;
         let mark = |(boot, position): (BootId, u64)| Mark {
             boot: boot.0,
@@ -224,8 +244,61 @@ impl StateExchange {
             members: members.map_err(|error| error.to_string())?.into(),
             ring: Bytes::clone(&self.own_ring.load()),
             commands: self.known_commands.load().encode().into(),
-            affiliation: Bytes::new(),
+            affiliation,
         })
+    }
+
+    /// A state with only this node's affiliation and these members.
+    fn introduction(&self, members: Vec<u8>) -> PushPull {
+        PushPull {
+            members: members.into(),
+            affiliation: self.gate.own().encode().into(),
+            ..PushPull::default()
+        }
+    }
+
+    /// Whether this node may exchange members with the sender of a state. `dialled` is its address if this node has made
+    /// the call.
+    fn admits(&self, state: &PushPull, dialled: Option<SocketAddr>) -> bool {
+        let Some(theirs) = affiliation_of(state, &self.cluster_id) else {
+            // An inquiry changes nothing, and `merge` rejects malformed members.
+            return state.affiliation.is_empty();
+        };
+        let own = self.gate.own().ring;
+        match (self.gate.judge(&theirs, dialled), own.zip(theirs.ring)) {
+            (Verdict::Admit, _) => true,
+            // A node of release 1.0.0 gives way when gossip shows it an older ring.
+            (Verdict::Prevail, _) => state.affiliation.is_empty(),
+            (Verdict::GiveWay(cause), Some((ring, other))) => {
+                let other = RingAt {
+                    ring: other,
+                    address: theirs.node.address,
+                };
+                let (done, _) = oneshot::channel();
+                // If the queue is full, the next contact repeats the verdict.
+                drop(self.commands.try_send(CommandEvent::GiveWay {
+                    ring,
+                    other,
+                    cause,
+                    done,
+                }));
+                false
+            }
+            (Verdict::GiveWay(_) | Verdict::Ignore | Verdict::Foreign, _) => false,
+        }
+    }
+
+    /// Answers the push-pull of a peer.
+    ///
+    /// # Errors
+    /// If the state is malformed, or the membership has stopped.
+    pub(super) async fn answer(&self, state: &PushPull) -> Result<PushPull, String> {
+        if self.admits(state, None) {
+            self.merge(state).await?;
+        } else if state.members != inquiry::encode_request(&self.cluster_id) {
+            return Ok(self.introduction(Vec::new()));
+        }
+        self.own_state().await
     }
 
     /// Merges the state of a peer: its members, its ring and new operator commands. The ring controller adopts the ring
@@ -233,7 +306,7 @@ impl StateExchange {
     ///
     /// # Errors
     /// If the state is malformed, or the membership has stopped.
-    pub(super) async fn merge(&self, state: &PushPull) -> Result<(), String> {
+    async fn merge(&self, state: &PushPull) -> Result<(), String> {
         let members = self.membership.merge_state(state.members.to_vec()).await;
         members.map_err(|error| error.to_string())?;
         let offer = RingOffer::decode(state)?;
@@ -273,7 +346,6 @@ pub(super) struct PushPulls {
     state_exchange: StateExchange,
     node_phase: watch::Sender<NodePhase>,
     permits: Arc<tokio::sync::Semaphore>,
-    cluster_id: Arc<str>,
 }
 
 impl PushPulls {
@@ -281,10 +353,8 @@ impl PushPulls {
         context: NodeContext,
         state_exchange: StateExchange,
         node_phase: watch::Sender<NodePhase>,
-        cluster_id: &str,
     ) -> Self {
         Self {
-            cluster_id: cluster_id.into(),
             context,
             state_exchange,
             node_phase,
@@ -312,7 +382,7 @@ impl PushPulls {
             Arc::clone(&self.context.transport),
         );
         let node_phase = self.node_phase.clone();
-        let (own, cluster_id) = (self.context.own, Arc::clone(&self.cluster_id));
+        let (own, cluster_id) = (self.context.own, Arc::clone(&state_exchange.cluster_id));
         let task = async move {
             let _permit = permit;
             let exchanged = async {
@@ -330,7 +400,7 @@ impl PushPulls {
             };
             match exchanged.await {
                 Ok(()) => node_phase.send_modify(|node_phase| node_phase.refusal = None),
-                Err(CallError::Refused { reason }) => {
+                Err(CallError::Refused { reason }) if state_exchange.gate.note_refusal(address) => {
                     // The peer rejects every push-pull until an operator intervenes, so the node logs the reason only
                     // when it changes.
                     if node_phase.borrow().refusal.as_ref() != Some(&reason) {
@@ -365,7 +435,7 @@ pub(super) async fn inquire(
     })
 }
 
-/// Exchanges states with the node at `address`.
+/// Exchanges states with the node at `address`, unless one of the two nodes finds that they belong to different clusters.
 ///
 /// # Errors
 /// [`CallError`]. The peer may have merged the state of this node nevertheless.
@@ -375,7 +445,19 @@ pub(super) async fn exchange(
     transport: &dyn PeerTransport,
 ) -> Result<(), CallError> {
     let malformed = |reason: String| CallError::Malformed { reason };
-    let ours = state_exchange.own_state().await.map_err(malformed)?;
-    let theirs = transport.push_pull(address, ours).await?;
+    let call = async |ours| {
+        let theirs = transport.push_pull(address, ours).await?;
+        match state_exchange.admits(&theirs, Some(address)) && !theirs.members.is_empty() {
+            true => Ok(theirs),
+            false => Err(CallError::Unreachable {
+                reason: "it belongs to another ring".to_owned(),
+            }),
+        }
+    };
+    if !state_exchange.gate.is_trusted(address) {
+        call(state_exchange.introduction(inquiry::encode_request(&state_exchange.cluster_id)))
+            .await?;
+    }
+    let theirs = call(state_exchange.own_state().await.map_err(malformed)?).await?;
     state_exchange.merge(&theirs).await.map_err(malformed)
 }

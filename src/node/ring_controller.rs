@@ -4,6 +4,7 @@
 //! boot id and slot configuration.
 
 mod commands;
+mod other_rings;
 mod postponement;
 mod recovery;
 mod saved_ring;
@@ -19,7 +20,7 @@ use std::{
 use rand::{SeedableRng as _, rngs::StdRng};
 use shard_cache_membership::{
     handle::Handle,
-    identity::BootId,
+    identity::{BootId, NodeId},
     record::Phase,
     view::{Member, View},
 };
@@ -34,6 +35,7 @@ use self::{
 use super::{
     data_directory::DataDirectory,
     push_pull::{NodePhase, PushPulls, RecoveryPhase, RingOffer, StateExchange, StateReceivers},
+    ring_gate::{RingGate, oldest_announced},
 };
 use crate::{
     clock::{Clock as _, Monotonic, node_clock::difference, until_tick},
@@ -44,7 +46,8 @@ use crate::{
     removal::{Removed, remove},
     repair::Agreements,
     ring::{
-        Bootstrap, Ring, RingMember,
+        Ring, RingMember,
+        affiliation::{Affiliation, Peer, Stage},
         attachment::Attachment,
         operator_commands::OperatorCommands,
         roster::{
@@ -133,6 +136,12 @@ pub(super) struct RingController {
     /// `saved` lists, so it gets them together with the next roster.
     offered_marks: BTreeMap<BootId, u64>,
     unconfirmed: Unconfirmed,
+    /// The present and former members of the ring, each with its last boot id and address.
+    known_members: BTreeMap<NodeId, Peer>,
+    /// What the membership was last told.
+    is_newcomer: Option<bool>,
+    /// The earliest time of the next push-pull with another ring.
+    next_contact: Monotonic,
     /// Set from a start without data, or with a stale log, until the node is in the ring and its slots are settled.
     lacks_writes: bool,
     view: watch::Receiver<Arc<View>>,
@@ -197,15 +206,34 @@ impl RingController {
             slots_awaiting_log: 0,
             start_failure: None,
         });
-        let (state_exchange, receivers) =
-            StateExchange::new(parts.membership.clone(), context.wal.clone());
-        let (pulled_tx, pulled_rx) = mpsc::channel(1);
-        let push_pulls = PushPulls::new(
-            context.clone(),
-            state_exchange.clone(),
-            node_phase.clone(),
+        let has_log = parts
+            .directory
+            .as_ref()
+            .is_some_and(|it| it.boot_id.is_some());
+        let stage = if has_log {
+            Stage::Loading
+        } else {
+            Stage::Joining
+        };
+        let node = Peer {
+            member: own,
+            address: parts.address,
+        };
+        let gate = RingGate::new(
+            Affiliation::new(node, stage),
+            Arc::clone(&context.clock),
+            view.clone(),
+            parts.membership.seed_lookups(),
+        );
+        let (state_exchange, receivers) = StateExchange::new(
+            parts.membership.clone(),
+            context.wal.clone(),
+            gate,
             &parts.cluster_id,
         );
+        let (pulled_tx, pulled_rx) = mpsc::channel(1);
+        let push_pulls =
+            PushPulls::new(context.clone(), state_exchange.clone(), node_phase.clone());
         let handle = RingControllerHandle {
             state_exchange: state_exchange.clone(),
             node_phase: node_phase_rx,
@@ -223,6 +251,9 @@ impl RingController {
             seen_boots: BTreeSet::new(),
             offered_marks: BTreeMap::new(),
             unconfirmed: Unconfirmed::default(),
+            known_members: BTreeMap::new(),
+            is_newcomer: None,
+            next_contact: Monotonic::default(),
             lacks_writes: true,
             view,
             node_phase,
@@ -298,14 +329,13 @@ impl RingController {
         if std::mem::replace(&mut self.announces_set, announces_set) != announces_set {
             self.announce(self.phase()).await;
         }
-        if self.is_waiting(&view).await {
-            return;
+        if self.is_waiting(&view).await || self.awaits_chosen_ring(&view) {
+            return self.publish_affiliation(&view).await;
         }
         let clock = &self.context.clock;
         let push_pull = |address| self.push_pulls.start(address);
         let confirmed = self.unconfirmed.filter(&view, clock.monotonic(), push_pull);
-        // If nodes with the same cluster id have formed separate rings and then discover each other, the nodes of the
-        // ring that was formed later discard their data. The formation time comes from the system clock. Node time
+        // Of two rings without writes, the younger one gives way. The formation time comes from the system clock. Node time
         // could still be wrong after the system clock was corrected, because it follows such corrections only slowly.
         let formed_millis = clock.system_millis();
         match self
@@ -320,14 +350,6 @@ impl RingController {
             Some(RosterEffect::Formed { bootstrap }) => {
                 tracing::info!(?bootstrap, "formed the first ring");
             }
-            Some(RosterEffect::Superseded { by }) => {
-                tracing::warn!(%by, "another ring is older: discarding this node's ring and store");
-                self.start_over(
-                    RemovalReason::Rejoined,
-                    self.aside_reason(StartOutcome::OtherRing),
-                )
-                .await;
-            }
             None => {}
         }
         self.abandon_if_void(&view);
@@ -337,6 +359,8 @@ impl RingController {
         self.lacks_writes &= !(self.roster.is_member(self.own) && self.parts.slots.is_settled());
         self.sync_choice(&view);
         self.enter(&view, attempt).await;
+        self.publish_affiliation(&view).await;
+        self.contact_other_rings(&view);
     }
 
     /// Runs push-pulls with all members while nodes may disagree about which members to drop from the ring.
@@ -504,8 +528,8 @@ impl RingController {
             if slots > 0 {
                 tracing::error!(
                     slots,
-                    "staying out of the ring, because slots need the log of this node: mount its volume and restart it, or \
-                     run `shard-cache cluster accept-losses`"
+                    "staying out of the ring, because slots need the log of this node: mount its volume and restart it. As a \
+                     last resort, delete the keys of these slots with `shard-cache cluster accept-losses`"
                 );
             }
             self.node_phase
@@ -635,7 +659,7 @@ impl RingController {
         let Some(live @ DatedRoster { state, .. }) = &offer.live else {
             return;
         };
-        // Ignores this ring if another member already announces an older one, because the older ring would replace it.
+        // If the members announce several rings, all nodes without one adopt the oldest.
         let view = self.view.borrow().clone();
         if oldest_announced(&view).is_some_and(|oldest| oldest < state.bootstrap()) {
             return;
@@ -795,14 +819,4 @@ fn is_short(ring: &Ring, view: &View) -> bool {
         .present()
         .filter(|member| phase(member) == Some(Phase::Active));
     view.present().any(is_leaving) && staying.count() < usize::from(ring.shape().replication_factor)
-}
-
-/// The bootstrap of the oldest ring that another present member announces. A bootstrap says when and by which node a
-/// ring was formed.
-fn oldest_announced(view: &View) -> Option<Bootstrap> {
-    let peers = view.present().filter(|member| member.node_id != view.own);
-    peers
-        .filter_map(|member| member.record.as_deref())
-        .filter_map(|record| Attachment::decode(&record.attachment).bootstrap)
-        .min()
 }

@@ -107,7 +107,7 @@ impl NodeStatus {
     }
 
     /// Whether an attempt to connect to a member has failed, and none has succeeded since.
-    fn is_unlinked(&self, node_id: NodeId) -> bool {
+    pub(super) fn is_unlinked(&self, node_id: NodeId) -> bool {
         let transport = &self.context.transport;
         transport.reach(node_id) == LinkState::Down && !transport.is_connecting(node_id)
     }
@@ -333,10 +333,7 @@ impl ClusterQueries for NodeStatus {
 impl PeerQueries for NodeStatus {
     fn push_pull(&self, state: PushPull) -> BoxFuture<Result<PushPull, String>> {
         let state_exchange = self.ring_controller.state_exchange.clone();
-        Box::pin(async move {
-            state_exchange.merge(&state).await?;
-            state_exchange.own_state().await
-        })
+        Box::pin(async move { state_exchange.answer(&state).await })
     }
 
     fn introduce(&self, theirs: Introduction) -> BoxFuture<Result<Introduction, String>> {

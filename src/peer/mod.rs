@@ -197,7 +197,7 @@ impl PeerParts {
             .get(Direction::Received)
             .inc_by(requests.sum());
         let asks_for_clock = batch.operations.is_empty();
-        let operations = batch.operations;
+        let (operations, is_addressee) = (batch.operations, batch.receiver == self.queries.boot());
         if operations.len() > 1 && trusted {
             let readable = operations.iter().filter_map(|(_, it)| it.as_ref().ok());
             self.replica.prefetch(readable);
@@ -207,6 +207,11 @@ impl PeerParts {
         for (token, operation) in operations {
             let answer = match operation {
                 _ if !trusted => OperationReply::Failed(Failure::Drift),
+                // A forward names no root, and may come from another cluster whose member had this address.
+                Ok(Operation {
+                    kind: Kind::Updates(_) | Kind::Sequence(_) | Kind::Turn(_),
+                    ..
+                }) if !is_addressee => OperationReply::Failed(Failure::NotFull),
                 Ok(operation) => self.execute(operation, now, batch.accepts_trees),
                 Err(malformed) => {
                     self.log_malformed(malformed, now);

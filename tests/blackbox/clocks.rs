@@ -144,7 +144,7 @@ impl Clock for CorrectedClock {
     }
 }
 
-/// When two clusters that formed separately discover each other, the younger one discards its data.
+/// If two rings without writes meet, the younger one gives way.
 ///
 /// The recorded formation time of a cluster's ring must therefore be correct, even if the clock was wrong when the node
 /// started.

@@ -55,6 +55,7 @@ mod text_files;
 mod tls;
 mod traces;
 mod ttl;
+mod two_rings;
 mod unattended;
 mod updates;
 mod uploads;

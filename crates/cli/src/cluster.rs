@@ -53,6 +53,17 @@ pub enum ClusterCommand {
     /// This applies to slots that have lost their data, and to those that lose it within a minute after the command. If
     /// no users are configured, the command works only on the machine of the node that it connects to.
     AcceptLosses(QueryArguments),
+    /// Delete all keys of a ring, so that its nodes join another ring that they are in contact with.
+    ///
+    /// Use it if `cluster health` reports another ring, and both belong to one cluster. Connect to a node that reports it, in
+    /// the ring that gives up its keys. If no users are configured, the command works only on that node's machine.
+    DiscardRing {
+        /// Id of the ring that gives up its keys, as in `cluster health`.
+        #[arg(value_name = "RING")]
+        ring: String,
+        #[command(flatten)]
+        query: QueryArguments,
+    },
 }
 
 pub fn run(command: &ClusterCommand) -> Result<Exit, Failure> {
@@ -82,6 +93,18 @@ pub fn run(command: &ClusterCommand) -> Result<Exit, Failure> {
                 slots => format!("{done}, and {slots} slots lose their keys"),
             };
             print_confirmations(query, &done, &response.told, &response.untold)
+        }
+        ClusterCommand::DiscardRing { ring, query } => {
+            let joined = query
+                .call(async |client| client.discard_ring(ring).await)?
+                .joined_ring;
+            let done = format!(
+                "the nodes of the ring {ring} delete their keys, and join the ring {joined}"
+            );
+            query
+                .output
+                .print(&done, &json!({ "joined_ring": joined }))?;
+            Ok(Exit::Ok)
         }
         ClusterCommand::AcceptLosses(query) => {
             let response = query.call(async |client| client.accept_losses().await)?;

@@ -6,7 +6,7 @@
 
 use std::{net::SocketAddr, time::Duration};
 
-use foca::{Identity as _, Member};
+use foca::{Header, Identity as _, Member};
 
 use super::{Agent, Departure, MEMBERS_MAX, Now, foca_member, member_state};
 use crate::{
@@ -22,27 +22,30 @@ impl Agent {
         if matches!(self.departure, Departure::Gone { .. }) {
             return;
         }
-        let (payload, sender) = match self.open(datagram) {
+        let (payload, header) = match self.open(datagram) {
             Ok(opened) => opened,
             Err(rejection) => return self.count_rejection(rejection),
         };
-        if !self.accepts_sender(now.monotonic, &sender) {
+        if !self.accepts_sender(now.monotonic, &header.src) {
             return;
+        }
+        if self.is_from_stranger(&header) {
+            return self.push_pull.request(header.src.peer_addr());
         }
         let outcome = self.swim.handle_data(payload, &mut self.effects);
         self.apply_effects(now, outcome);
     }
 
-    /// The payload of a datagram, and its sender.
-    fn open<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], NodeIdentity), Rejection> {
+    /// The payload of a datagram, and its header.
+    fn open<'a>(&self, datagram: &'a [u8]) -> Result<(&'a [u8], Header<NodeIdentity>), Rejection> {
         let payload = envelope::unwrap(self.cluster, datagram)?;
         Ok((payload, codec::check_sender(&self.context, payload)?))
     }
 
     /// The TCP address of a datagram's sender. `None` if the datagram or the sender's identity is invalid.
     pub(crate) fn peer_of(&self, datagram: &[u8]) -> Option<SocketAddr> {
-        let (_payload, sender) = self.open(datagram).ok()?;
-        Some(sender.peer_addr())
+        let (_payload, header) = self.open(datagram).ok()?;
+        Some(header.src.peer_addr())
     }
 
     fn accepts_sender(&mut self, at: Duration, sender: &NodeIdentity) -> bool {

@@ -132,7 +132,7 @@ impl Agent {
             .map(|known| known.id().addr)
             .collect();
         for target in self.seeds.round(|addr| active.contains(&addr)) {
-            let target = NodeIdentity::unknown_at(target);
+            let target = self.join_target(target);
             let outcome = self.swim.announce(target, &mut self.effects);
             self.apply_effects(now, outcome);
         }

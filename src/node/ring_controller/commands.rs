@@ -42,6 +42,15 @@ impl RingController {
                 }
                 drop(done.send(lost));
             }
+            CommandEvent::GiveWay {
+                ring,
+                other,
+                cause,
+                done,
+            } => {
+                let has_given_way = self.give_way(ring, other, cause).await;
+                return done.send(has_given_way).unwrap_or_default();
+            }
             CommandEvent::AcceptLosses { done } => {
                 self.commands.accept_losses(now_millis);
                 done.send(()).unwrap_or_default();

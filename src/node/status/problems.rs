@@ -29,8 +29,18 @@ impl NodeStatus {
                 bytes_max: store.tombstone_bytes_max(),
             }),
             self.over_limit(),
+            self.foreign_ring(),
         ];
         problems.iter().flatten().map(Problem::to_proto).collect()
+    }
+
+    fn foreign_ring(&self) -> Option<Problem> {
+        let (own, other) = self.ring_controller.state_exchange.gate.conflict(true)?;
+        Some(Problem::ForeignRing {
+            own: own.to_string(),
+            other: other.ring.to_string(),
+            address: other.address,
+        })
     }
 
     fn over_limit(&self) -> Option<Problem> {

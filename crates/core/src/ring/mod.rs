@@ -26,6 +26,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::key::Slot;
 
+pub mod affiliation;
 pub mod attachment;
 pub mod operator_commands;
 pub mod roster;
@@ -74,7 +75,7 @@ impl RingMember {
 }
 
 /// Identifies the formation of a cluster's first ring, and so tells two clusters apart. An older bootstrap compares as
-/// smaller. When two clusters merge, all nodes use the ring with the older bootstrap.
+/// smaller.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Serialize, Deserialize)]
 pub struct Bootstrap {
     /// When the ring was formed, in milliseconds since the Unix epoch, by the clock of the node that formed it.
@@ -100,6 +101,13 @@ impl Bootstrap {
             formed_millis: u64::from_le_bytes(*formed),
             former: BootId(u64::from_le_bytes(former)),
         })
+    }
+}
+
+/// The id of a ring for operators: the boot id of its founder.
+impl std::fmt::Display for Bootstrap {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.former.fmt(f)
     }
 }
 

@@ -12,8 +12,7 @@
 //! - A ring never becomes empty.
 //! - A ring admits only members that announce its *bootstrap*, which says when and by which node the first ring was
 //!   formed.
-//! - A node gives up its ring in three cases only: another member has a ring with an older bootstrap, an operator has
-//!   removed the node, or all members of the ring have lost their memory ([`Roster::is_void`]).
+//! - The roster never gives up its ring by itself. [`affiliation`](super::affiliation) decides between two rings.
 //! - The zone and the replica set of a member are those that it announced under its present boot id, a random number that
 //!   the member chooses when it starts. While a present member does not support replica sets, the ring has none.
 //!
@@ -76,12 +75,6 @@ pub enum RosterEffect {
     Adopt { from: NodeId },
     /// This node has formed the first ring. Announce its bootstrap.
     Formed { bootstrap: Bootstrap },
-    /// Another member announces an older ring, which replaces this node's ring. Discard the store, take a new boot id
-    /// ([`Roster::reboot`]), and join the older ring.
-    Superseded {
-        /// The member that announces the older bootstrap.
-        by: NodeId,
-    },
 }
 
 /// Why the ring of another node was not adopted.
@@ -157,11 +150,6 @@ impl Roster {
                 }
             },
             RosterPhase::Following(following) => {
-                if let Some(by) = older_holder(view, own.node_id, following.bootstrap) {
-                    // The next update is due immediately, because the older ring can be adopted.
-                    self.phase = RosterPhase::Seeking(Seeking::due(now));
-                    return Some(RosterEffect::Superseded { by });
-                }
                 following.update(config, own, &self.forgotten, view, now);
                 None
             }
@@ -254,7 +242,7 @@ impl Roster {
     }
 
     /// Whether all data of the ring is lost. This requires that each member of the ring, including this node, has
-    /// restarted or was removed by `cluster forget`. It also requires that no other present member is in any ring.
+    /// restarted or was removed by `cluster forget`. It also requires that no other present member is in this ring.
     pub fn is_void(&self, view: &View) -> bool {
         let is_over = |member: &RingMember| {
             let is_replaced = |life: BootId| life != member.boot_id;
@@ -265,7 +253,20 @@ impl Roster {
                     .is_some_and(|seen| is_replaced(seen.boot_id))
         };
         let members = |following: &Following| following.ring.members().iter().all(is_over);
-        self.following().is_some_and(members) && holders(view, self.own.node_id).next().is_none()
+        self.following().is_some_and(members) && !self.has_active_peer(view)
+    }
+
+    /// Whether another present member has entered this ring.
+    pub fn has_active_peer(&self, view: &View) -> bool {
+        holders(view, self.own.node_id).any(|(ring, _)| Some(ring) == self.bootstrap())
+    }
+
+    /// The present members that have entered another ring than this one. Empty without a ring.
+    pub fn peers_of_other_rings(&self, view: &View) -> impl Iterator<Item = NodeId> {
+        let own = self.bootstrap();
+        let others = holders(view, self.own.node_id)
+            .filter(move |(ring, _)| own.is_some_and(|it| it != *ring));
+        others.map(|(_, node_id)| node_id)
     }
 
     /// Gives up the ring and looks for another one, under the same boot id.
@@ -329,14 +330,6 @@ fn holders(view: &View, own: NodeId) -> impl Iterator<Item = (Bootstrap, NodeId)
                 member.node_id,
             ))
         })
-}
-
-/// The member with the oldest ring, if that is older than `ours`.
-fn older_holder(view: &View, own: NodeId, ours: Bootstrap) -> Option<NodeId> {
-    holders(view, own)
-        .min()
-        .filter(|&(bootstrap, _)| bootstrap < ours)
-        .map(|(_, node_id)| node_id)
 }
 
 #[cfg(test)]

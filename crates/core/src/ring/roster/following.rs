@@ -207,8 +207,7 @@ impl Following {
 
     /// Adds an active member to the ring, or updates its boot id.
     ///
-    /// The member must announce the same bootstrap as this node. Otherwise its data belongs to another cluster, and the
-    /// node with the newer bootstrap is about to discard its data.
+    /// The member must announce the same bootstrap as this node. Otherwise its data belongs to another cluster.
     fn admit(&mut self, member: &Member) {
         let Some(zoned) = active_in(self.bootstrap, member) else {
             return;

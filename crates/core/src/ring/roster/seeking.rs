@@ -34,14 +34,6 @@ pub(super) enum RingSearch {
 }
 
 impl Seeking {
-    /// A new search whose first update is due at the time `at`.
-    pub(super) fn due(at: Monotonic) -> Self {
-        Self {
-            due: Some(at),
-            ..Self::default()
-        }
-    }
-
     pub(super) const fn next_deadline(&self) -> Option<Monotonic> {
         self.due
     }

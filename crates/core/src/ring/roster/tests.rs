@@ -709,32 +709,17 @@ fn a_node_does_not_remove_itself_if_the_view_marks_it_as_down() {
 }
 
 #[test]
-fn an_older_ring_supersedes_ours_and_is_adopted() {
-    let (mut roster, bootstrap) = formed(2);
-    let younger = formed_at(WALL + 1, 3);
-    let older = formed_at(WALL - 1, 3);
-    let members = all_but(2, bootstrap, &[active(3, younger)]);
-    assert_eq!(roster.update(&members, seconds(1), WALL), None);
-
-    let members = all_but(2, bootstrap, &[active(3, older)]);
-    let effect = roster.update(&members, seconds(2), WALL);
-    assert_eq!(effect, Some(RosterEffect::Superseded { by: NodeId(3) }));
-    assert!(roster.ring().is_none());
-    assert_eq!(roster.bootstrap(), None);
-    assert_eq!(roster.next_deadline(), Some(seconds(2)));
-
-    roster.reboot(BootId(10));
-    let effect = roster.update(&members, seconds(2), WALL);
-    assert_eq!(effect, Some(RosterEffect::Adopt { from: NodeId(3) }));
-}
-
-#[test]
-fn a_member_that_is_down_does_not_supersede_a_ring() {
+fn a_roster_keeps_its_ring_beside_an_older_one_and_names_its_present_members() {
     let (mut roster, bootstrap) = formed(2);
     let older = formed_at(WALL - 1, 3);
-    let members = all_but(2, bootstrap, &[active(3, older).is(Liveness::Down)]);
+    let others = [active(3, older), active(4, older).is(Liveness::Down)];
+    let members = all_but(2, bootstrap, &others);
     assert_eq!(roster.update(&members, seconds(1), WALL), None);
-    assert_eq!(nodes(&roster), [1, 2]);
+    assert_eq!(
+        (roster.bootstrap(), nodes(&roster)),
+        (Some(bootstrap), vec![1, 2])
+    );
+    assert!(roster.peers_of_other_rings(&members).eq([NodeId(3)]));
 }
 
 /// The zones that a roster's ring gives its members.

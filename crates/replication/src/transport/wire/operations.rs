@@ -61,6 +61,8 @@ const OPERATION_BYTES: usize = 96;
 
 /// A received batch of operations.
 pub struct Batch {
+    /// The boot id that the sender expects this node to have.
+    pub receiver: u64,
     /// The time of the sender's hybrid clock.
     pub clock: u64,
     /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
@@ -81,7 +83,7 @@ pub fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
 
 fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
     let mut fields = Fields { frame, rest: frame };
-    let (_sender, _receiver) = (fields.fixed(1)?, fields.fixed(2)?);
+    let (_sender, receiver) = (fields.fixed(1)?, fields.fixed(2)?);
     let clock = fields.fixed(3)?;
     let mut operations = Vec::with_capacity(expected(frame, OPERATION_BYTES));
     while let Some(operation) = fields.message(BATCH_OPERATIONS)? {
@@ -91,6 +93,7 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
     let accepts_trees = fields.varint(5)? > 0;
     fields.end()?;
     Ok(Batch {
+        receiver,
         clock,
         operations,
         accepts_trees,
@@ -105,6 +108,7 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
         (operation.token, read_operation(fields, now))
     });
     Batch {
+        receiver: batch.receiver,
         clock: batch.clock,
         operations: operations.collect(),
         accepts_trees: batch.accepts_trees,
