@@ -235,6 +235,7 @@ sim: ## Simulate 300 clusters for five minutes each with random faults, and chec
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --scarce --seeds 200 --minutes 1 --jobs 2 --twice-every 30
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --one-fault --seeds 100 --seconds 30 --jobs 2 --twice-every 30
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --replica-sets --seeds 200 --minutes 2 --jobs 2 --twice-every 30
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --incidents --seeds 900 --jobs 2 --twice-every 31
 
 sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --disks --seeds 300 --minutes 2 --jobs 2 --twice-every 30
