@@ -224,3 +224,29 @@ async fn a_comparison_without_slots_records_the_agreement() {
     }
     assert_eq!(*lock(&agreed), [(BootId(22), 500)]);
 }
+
+#[tokio::test]
+async fn a_forward_for_another_boot_id_is_not_executed() {
+    let (api, _) = api(SingleNode::default());
+    let mut client = PeerClient::new(PeerServer::new(api));
+    for (receiver, is_refused) in [(boot(OWN).0, false), (boot(OWN).0 + 1, true)] {
+        let turn = peer::Turn {
+            id: Some(peer::Ballot::default()),
+            over: true,
+            ..Default::default()
+        };
+        let batch = peer::Batch {
+            receiver,
+            operations: vec![peer::Operation {
+                configuration: Some(peer::Configuration::default()),
+                budget_micros: 1_000_000,
+                kind: Some(peer::operation::Kind::Turn(turn)),
+                ..Default::default()
+            }],
+            ..Default::default()
+        };
+        let answered = client.operate(batch).await.unwrap().into_inner();
+        let outcome = answered.replies[0].outcome();
+        assert_eq!(outcome == Outcome::NotFull, is_refused, "{outcome:?}");
+    }
+}
