@@ -179,7 +179,7 @@ const SCENARIO_SEEDS: &[(PlantedBug, u64)] = &[
     (PlantedBug::IntentSuperseded, 2),
     (PlantedBug::ReadsNotCompared, 2),
     (PlantedBug::NoRestart, 3),
-    (PlantedBug::ResolveUnconditional, 8),
+    (PlantedBug::ResolveUnconditional, 5),
     (PlantedBug::DecisionReusedEarly, 5),
 ];
 
