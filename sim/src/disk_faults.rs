@@ -40,22 +40,17 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             let kinds = [DiskFault::Full, DiskFault::ReadOnly, DiskFault::FailingSync];
             disk.files
                 .set_fault(Some(kinds[rng.random_range(0..kinds.len())]));
-            cluster.note_disk_fault(node, true);
             world.sleep(fault.lasts.0.max(MARK_TIME)).await;
             disk.files.set_fault(None);
-            // The node sets aside a log that it could not rename during the fault.
+            // The node may or may not have written its log again.
             world.sleep(Duration::from_millis(300)).await;
-            cluster.note_disk_fault(node, false);
-            // If the old log is still there and no peer knows better, the guarantees exclude a restart.
-            let is_safe =
-                wal::last_header(&disk).is_none() || cluster.is_mark_known(node, disk.end());
-            if rng.random_bool(0.5) && is_safe && may_kill() {
+            if rng.random_bool(0.5) && may_kill() {
                 restart(cluster, fault.kind, node, millis(rng, 1, 5_000)).await;
             }
         }
         FaultKind::DiskLost if may_kill() => {
             cluster.crash(node, HostState::Ended);
-            cluster.note_disk_fault(node, true);
+            cluster.note_damage(node, true);
             match rng.random_range(0..3) {
                 0 => drop(wal::discard(&disk)),
                 1 => disk.flip_bit(),
@@ -64,7 +59,7 @@ pub(crate) async fn inject(cluster: &Cluster, fault: &Fault) {
             world.sleep(fault.lasts.0).await;
             start(cluster, node);
             world.sleep(Duration::from_secs(1)).await;
-            cluster.note_disk_fault(node, false);
+            cluster.note_damage(node, false);
         }
         FaultKind::DiskOld => {
             let (backup, mark, copied_at) = (disk.files.backup(), disk.end(), world.now());

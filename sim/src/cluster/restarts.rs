@@ -19,7 +19,7 @@ pub(super) struct Directory {
     pub(super) disk: SimDisk,
     /// Whether the directory has all data of a member, so that the node must continue with it.
     is_intact: bool,
-    is_failing: bool,
+    is_damaged: bool,
     /// Whether the history still lacks the start of the running process, because its boot id is not certain yet.
     pub(super) is_starting: bool,
     /// The evictions of the earlier processes.
@@ -38,7 +38,7 @@ impl Directory {
         Self {
             disk,
             is_intact: false,
-            is_failing: false,
+            is_damaged: false,
             is_starting: false,
             evictions: 0,
             boot_id: 0,
@@ -95,9 +95,9 @@ impl Cluster {
         }
     }
 
-    /// While a disk fails, a node that restarts may lose its data.
-    pub fn note_disk_fault(&self, index: u16, is_failing: bool) {
-        self.directory(index, |it| it.is_failing = is_failing);
+    /// While a directory is damaged, a node that restarts may lose its data. A disk that only fails is no excuse.
+    pub fn note_damage(&self, index: u16, is_damaged: bool) {
+        self.directory(index, |it| it.is_damaged = is_damaged);
         if (self.node(index)).is_none_or(|node| node.wal().is_recovering()) {
             self.spoil(index);
         }
@@ -128,7 +128,7 @@ impl Cluster {
             it.ended_at = Some(now);
             let is_undecided = it.is_intact && node.wal().is_recovering();
             it.is_intact =
-                node.wal().is_complete() && !it.is_failing && (is_member || is_undecided);
+                node.wal().is_complete() && !it.is_damaged && (is_member || is_undecided);
             it.evictions = if it.is_intact {
                 it.evictions + evictions
             } else {
