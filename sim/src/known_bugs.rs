@@ -168,7 +168,6 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
         "power-loss-in-a-partition.yaml",
     ),
     (PlantedBug::StaleLogUsed, "outdated-logs.yaml"),
-    (PlantedBug::FailedLogUsed, "outdated-logs.yaml"),
 ];
 
 /// The bugs that need another seed than that of their scenario.

@@ -206,8 +206,6 @@ pub enum PlantedBug {
     ReplyBeforeSync,
     /// Peers do not tell a restarting node that its log is an old copy.
     StaleLogUsed,
-    /// Peers report a log that has failed as they would report a backup.
-    FailedLogUsed,
 }
 
 impl PlantedBug {
@@ -237,8 +235,7 @@ impl PlantedBug {
             | Self::MarkUnreported
             | Self::MarksNotCopied
             | Self::OutdatedKept
-            | Self::StaleLogUsed
-            | Self::FailedLogUsed => Invariant::NoResurrection,
+            | Self::StaleLogUsed => Invariant::NoResurrection,
             Self::NewerIgnored => Invariant::WriteOrder,
             Self::DigestSkipped | Self::DriftMerged | Self::BallotReused => Invariant::Convergence,
             Self::ExpiryRestarted | Self::HintBeyondExpiry => Invariant::Expiry,

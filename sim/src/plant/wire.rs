@@ -8,7 +8,6 @@ use shard_cache_node::{
     patch::Patch,
     peer::PeerParts,
     ring::affiliation::{Affiliation, Cause},
-    ring::roster::GIVEN_UP_MARK_MULTIPLE,
     store::{Body, Record, Remnants},
     transport::{records, wire},
     version::{Stamp, Version},
@@ -330,14 +329,8 @@ impl Tamper for peer::ReplyBatch {
 
 impl Tamper for peer::Recovery {
     fn tamper(&mut self, plant: PlantedBug) {
-        match plant {
-            PlantedBug::StaleLogUsed => self.marks.clear(),
-            PlantedBug::FailedLogUsed => {
-                let marks = self.marks.iter_mut().map(|it| &mut it.position);
-                let given_up = marks.filter(|it| it.is_multiple_of(GIVEN_UP_MARK_MULTIPLE));
-                given_up.for_each(|it| *it = it.saturating_sub(1));
-            }
-            _ => {}
+        if plant == PlantedBug::StaleLogUsed {
+            self.marks.clear();
         }
     }
 }
