@@ -666,17 +666,23 @@ impl Coordinator {
         }
         if requirement.rule == QuorumRule::FullOwner
             && requirement.least == requirement.required
-            && let Some(stall) = self.map.stalls.of(placement.slot)
+            && let Some(error) = self.stall_error(placement.slot)
         {
-            // An owner may have become full meanwhile.
-            self.map.stale.mark([placement.slot]);
-            return Err(Unavailable::NoQuorum {
-                reachable: stall.remaining,
-                owners: stall.owners,
-                needed: stall.cover,
-            });
+            return Err(error);
         }
         Ok(())
+    }
+
+    /// The error for a slot whose owners wait for failed members.
+    pub(crate) fn stall_error(&self, slot: Slot) -> Option<Unavailable> {
+        let stall = self.map.stalls.of(slot)?;
+        // An owner may have become full meanwhile.
+        self.map.stale.mark([slot]);
+        Some(Unavailable::NoQuorum {
+            reachable: stall.remaining,
+            owners: stall.owners,
+            needed: stall.cover,
+        })
     }
 
     /// Pauses before a retry after a change of owners. The pause ends early if the slot moves, or this node becomes full

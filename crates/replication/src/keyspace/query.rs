@@ -192,8 +192,11 @@ impl Keyspace {
     }
 
     /// Returns an error if a retry cannot give this slot a quorum, because too few of its owners are reachable or
-    /// connecting. Otherwise returns `None`.
+    /// connecting, or because it is stalled. Otherwise returns `None`.
     pub(super) fn unreachable(&self, tally: &Tally, slot_tally: &SlotTally) -> Option<Unavailable> {
+        if let Some(error) = self.coordinator.stall_error(slot_tally.slot) {
+            return Some(error);
+        }
         let transport = &self.context.transport;
         let count = |can: &dyn Fn(NodeId) -> bool| {
             let owners = slot_tally.configuration.owners().iter();
