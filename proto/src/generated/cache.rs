@@ -940,7 +940,8 @@ pub mod cache_service_client {
             req.extensions_mut().insert(GrpcMethod::new("cache.CacheService", "Scan"));
             self.inner.unary(req, path, codec).await
         }
-        /// Removes all keys. Values that were acknowledged before the flush are never read again. Later writes are kept.
+        /// Removes all keys of database 0. Values that were acknowledged before the flush are never read again. Later writes are
+        /// kept.
         pub async fn flush(
             &mut self,
             request: impl tonic::IntoRequest<super::FlushRequest>,
@@ -1077,7 +1078,8 @@ pub mod cache_service_server {
         ) -> std::result::Result<tonic::Response<super::ScanResponse>, tonic::Status> {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
-        /// Removes all keys. Values that were acknowledged before the flush are never read again. Later writes are kept.
+        /// Removes all keys of database 0. Values that were acknowledged before the flush are never read again. Later writes are
+        /// kept.
         async fn flush(
             &self,
             request: tonic::Request<super::FlushRequest>,
