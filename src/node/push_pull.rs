@@ -266,6 +266,9 @@ impl StateExchange {
         };
         let own = self.gate.own().ring;
         match (self.gate.judge(&theirs, dialled), own.zip(theirs.ring)) {
+            (Verdict::Admit, None) if own.is_some() && state.affiliation.is_empty() => {
+                self.gate.may_include(&theirs)
+            }
             (Verdict::Admit, _) => true,
             // A node of release 1.0.0 gives way when gossip shows it an older ring.
             (Verdict::Prevail, _) => state.affiliation.is_empty(),

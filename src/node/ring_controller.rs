@@ -46,7 +46,7 @@ use crate::{
     removal::{Removed, remove},
     repair::Agreements,
     ring::{
-        Ring, RingMember,
+        Bootstrap, Ring, RingMember,
         affiliation::{Affiliation, Peer, Stage},
         attachment::Attachment,
         operator_commands::OperatorCommands,
@@ -138,6 +138,8 @@ pub(super) struct RingController {
     unconfirmed: Unconfirmed,
     /// The present and former members of the ring, each with its last boot id and address.
     known_members: BTreeMap<NodeId, Peer>,
+    /// The ring in the log that this process has loaded.
+    resumed_ring: Option<Bootstrap>,
     /// What the membership was last told.
     is_newcomer: Option<bool>,
     /// The earliest time of the next push-pull with another ring.
@@ -252,6 +254,7 @@ impl RingController {
             offered_marks: BTreeMap::new(),
             unconfirmed: Unconfirmed::default(),
             known_members: BTreeMap::new(),
+            resumed_ring: None,
             is_newcomer: None,
             next_contact: Monotonic::default(),
             lacks_writes: true,

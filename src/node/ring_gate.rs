@@ -99,11 +99,12 @@ impl RingGate {
         }
     }
 
-    /// Takes the ring controller's part of the affiliation. `has_writes` stays set for as long as the ring is the same.
+    /// Takes the ring controller's part of the affiliation. `has_writes` and `is_resumed` stay set for as long as the ring is the same.
     pub(super) fn publish(&self, mut own: Affiliation) {
         let (seeds, mut state) = (self.seed_addresses(), lock(&self.state));
         if own.ring == state.own.ring {
             own.has_writes |= state.own.has_writes;
+            own.is_resumed |= state.own.is_resumed;
             state.met_seeds.retain(|it| seeds.contains(it));
         } else {
             state.met_seeds.clear();
@@ -174,6 +175,15 @@ impl RingGate {
             .any(|it| it.peer_addr == address)
     }
 
+    /// See [`Affiliation::may_include`].
+    pub(super) fn may_include(&self, theirs: &Affiliation) -> bool {
+        let (own, view) = (self.own(), self.view.borrow().clone());
+        own.may_include(theirs, |it| {
+            view.member(it.node_id)
+                .is_some_and(|seen| seen.boot_id == it.boot_id)
+        })
+    }
+
     /// Judges a peer. `dialled` is its address if this node has made the call.
     pub(super) fn judge(&self, theirs: &Affiliation, dialled: Option<SocketAddr>) -> Verdict {
         let (now, mut state) = (self.clock.monotonic(), lock(&self.state));
@@ -203,6 +213,7 @@ impl RingGate {
             }
             (Verdict::Admit, ring @ Some(_)) if ring == state.own.ring => {
                 state.own.has_writes |= theirs.has_writes;
+                state.own.is_resumed |= theirs.is_resumed;
             }
             (Verdict::Foreign, Some(ring)) if state.foreign.len() < FOREIGN_MAX => {
                 let earlier = earlier.filter(|it| it.ring == ring);
@@ -317,7 +328,12 @@ pub(super) fn affiliation_of(state: &PushPull, cluster_id: &str) -> Option<Affil
     let recovered = || RosterState::decode(&state.recovery.as_ref()?.ring).ok();
     let roster = RosterState::decode(&state.ring).ok().or_else(recovered);
     let kept = BTreeSet::from_iter(roster.iter().flat_map(RosterState::kept));
-    let peers = gossip.others.iter().chain([&gossip.by]).map(peer);
+    let others = if roster.is_some() {
+        &gossip.others
+    } else {
+        &gossip.present
+    };
+    let peers = others.iter().chain([&gossip.by]).map(peer);
     let (members, former_members) = peers.partition(|it| kept.contains(&it.member));
     Some(Affiliation {
         ring: roster.as_ref().map(RosterState::bootstrap),

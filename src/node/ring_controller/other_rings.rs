@@ -65,6 +65,7 @@ impl RingController {
         Affiliation {
             ring: Some(roster.bootstrap()),
             has_writes: stats.entries + stats.tombstones > 0,
+            is_resumed: self.resumed_ring == Some(roster.bootstrap()),
             members,
             former_members,
             ..Affiliation::new(node, stage)

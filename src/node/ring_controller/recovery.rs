@@ -179,6 +179,7 @@ impl RingController {
             asked: 0,
         }));
         self.context.wal.save_ring(&ring);
+        self.resumed_ring = Some(ring.roster.state.bootstrap());
         self.saved = Some(ring);
         self.remember_names();
         self.lacks_writes = false;

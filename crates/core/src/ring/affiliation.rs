@@ -28,6 +28,9 @@ pub struct Affiliation {
     pub ring: Option<Bootstrap>,
     /// Whether a node of the ring has stored a record, as far as this node knows.
     pub has_writes: bool,
+    /// Whether a node has continued the ring from its log, as far as this node knows. The ring may then come from other
+    /// addresses, at which its nodes were no members of another ring.
+    pub is_resumed: bool,
     /// The members of the ring. Empty until the node has its roster.
     pub members: Vec<Peer>,
     /// The nodes that have left the ring or were dropped from it.
@@ -101,6 +104,7 @@ impl Affiliation {
             stage,
             ring: None,
             has_writes: false,
+            is_resumed: false,
             members: Vec::new(),
             former_members: Vec::new(),
             seeds: Vec::new(),
@@ -206,6 +210,18 @@ impl Affiliation {
         }
     }
 
+    /// Whether a peer without a ring may be a node of this cluster, although it has not chosen this ring. `is_member` says
+    /// whether gossip lists a node. Release 1.0.0 joins every ring that contacts it.
+    pub fn may_include(&self, theirs: &Self, is_member: impl Fn(RingMember) -> bool) -> bool {
+        let Peer { member, address } = theirs.node;
+        let is_reused = self.known().any(|it| it.address == address)
+            && self.known().all(|it| it.member.node_id != member.node_id);
+        !is_reused
+            && theirs
+                .known()
+                .all(|it| it.member == member || is_member(it.member))
+    }
+
     fn has_given_up(&self, other: &Self) -> Option<Cause> {
         let (ring, cause) = self.given_up?;
         (Some(ring) == other.ring).then_some(cause)
@@ -213,7 +229,9 @@ impl Affiliation {
 
     /// Whether all members of this ring are restarted members of the other one.
     fn is_restart_of(&self, other: &Self) -> bool {
-        !self.members.is_empty() && self.members.iter().all(|it| other.knows_restarted(it))
+        !self.is_resumed
+            && !self.members.is_empty()
+            && self.members.iter().all(|it| other.knows_restarted(it))
     }
 
     /// Whether this ring has had a member with the name and the address of `peer`, under another boot id.

@@ -72,6 +72,9 @@ fn restarted_members_rejoin_whichever_clock_is_ahead() {
             (Prevail, GiveWay(Cause::Restarted))
         );
     }
+    let mut resumed = active(9, &[peer(2, 2, 32)]);
+    resumed.is_resumed = true;
+    assert_eq!(verdicts(&staging(), &resumed), (Foreign, Foreign));
     let moved = active(9, &[peer(2, 2, 32), peer(3, 6, 33)]);
     assert_eq!(verdicts(&staging(), &moved), (Foreign, Foreign));
 }
@@ -136,6 +139,23 @@ fn a_node_with_a_log_admits_only_nodes_of_its_own_cluster() {
     assert_eq!(verdicts(&recovering, &production()).0, Foreign);
     let without_volumes = active(9, &[peer(2, 2, 32), peer(3, 3, 33)]);
     assert_eq!(verdicts(&recovering, &without_volumes), (Admit, Admit));
+}
+
+#[test]
+fn a_peer_that_has_not_chosen_a_ring_needs_its_own_address_and_no_strangers() {
+    let may_include = |node, others: &[Peer]| {
+        let theirs = Affiliation {
+            former_members: others.to_vec(),
+            ..Affiliation::new(node, Stage::Active)
+        };
+        staging().may_include(&theirs, |member| {
+            staging().known().any(|it| it.member == member)
+        })
+    };
+    assert!(may_include(peer(4, 4, 34), &[peer(1, 1, 11)]));
+    assert!(may_include(peer(2, 3, 32), &[]));
+    assert!(!may_include(peer(4, 3, 34), &[]));
+    assert!(!may_include(peer(3, 3, 33), &[peer(1, 4, 21)]));
 }
 
 #[test]
