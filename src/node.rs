@@ -13,6 +13,7 @@ mod drain;
 mod drain_deadline;
 mod duplicate_node;
 mod memory;
+mod namesakes;
 mod push_pull;
 mod redis_addresses;
 mod redis_directory;

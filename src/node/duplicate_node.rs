@@ -335,7 +335,7 @@ impl DuplicateWatch {
 }
 
 /// The result of a future, or `None` after [`RESPONSE_TIMEOUT`].
-async fn with_timeout<T>(
+pub(super) async fn with_timeout<T>(
     clock: &dyn Clock,
     response: impl Future<Output = Option<T>>,
 ) -> Option<T> {

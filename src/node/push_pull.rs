@@ -14,18 +14,20 @@ use shard_cache_membership::{
 use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use super::ring_gate::{RingAt, RingGate, affiliation_of};
+use super::{
+    namesakes,
+    ring_gate::{RingAt, RingGate, affiliation_of},
+};
 use crate::{
     context::NodeContext,
     frontend::AdminError,
     ring::{
         Bootstrap, RingMember,
-        affiliation::{Cause, Verdict},
+        affiliation::{Cause, Stage, Verdict},
         operator_commands::OperatorCommands,
         roster::{DatedRoster, LogReport, RosterState},
     },
     transport::{CallError, PeerTransport, PushPull},
-    wal::Wal,
 };
 
 /// Maximum number of concurrent push-pulls. At the limit, the node skips further push-pulls. The membership protocol
@@ -178,7 +180,7 @@ pub(super) enum CommandEvent {
 #[derive(Clone)]
 pub(super) struct StateExchange {
     membership: Handle,
-    wal: Wal,
+    context: NodeContext,
     pub(super) gate: RingGate,
     cluster_id: Arc<str>,
     rings: mpsc::Sender<RingOffer>,
@@ -200,7 +202,7 @@ pub(super) struct StateReceivers {
 impl StateExchange {
     pub(super) fn new(
         membership: Handle,
-        wal: Wal,
+        context: NodeContext,
         gate: RingGate,
         cluster_id: &str,
     ) -> (Self, StateReceivers) {
@@ -210,7 +212,7 @@ impl StateExchange {
             membership,
             rings,
             commands,
-            wal,
+            context,
             gate,
             cluster_id: cluster_id.into(),
             own_ring: Arc::default(),
@@ -236,7 +238,7 @@ impl StateExchange {
             position,
         };
         let recovery = self.own_recovery.load_full().map(|it| peer::Recovery {
-            marks: self.wal.marks().into_iter().map(mark).collect(),
+            marks: self.context.wal.marks().into_iter().map(mark).collect(),
             ..peer::Recovery::clone(&it)
         });
         Ok(PushPull {
@@ -291,12 +293,22 @@ impl StateExchange {
         }
     }
 
+    /// See [`namesakes::check`]. Between two active nodes, the older namesake exits instead.
+    async fn check_names(&self, state: &PushPull) -> Result<(), String> {
+        let theirs = affiliation_of(state, &self.cluster_id).map(|it| it.stage);
+        match (self.gate.own().stage, theirs) {
+            (Stage::Active, Some(Stage::Active)) => Ok(()),
+            _ => namesakes::check(&self.context, &self.cluster_id, state).await,
+        }
+    }
+
     /// Answers the push-pull of a peer.
     ///
     /// # Errors
-    /// If the state is malformed, or the membership has stopped.
+    /// If the state is malformed, a name is in use twice, or the membership has stopped.
     pub(super) async fn answer(&self, state: &PushPull) -> Result<PushPull, String> {
         if self.admits(state, None) {
+            self.check_names(state).await?;
             self.merge(state).await?;
         } else if state.members != inquiry::encode_request(&self.cluster_id) {
             return Ok(self.introduction(Vec::new()));
@@ -314,9 +326,9 @@ impl StateExchange {
         members.map_err(|error| error.to_string())?;
         let offer = RingOffer::decode(state)?;
         for (boot_id, position) in &offer.logs.marks {
-            self.wal.note_mark(*boot_id, *position);
+            self.context.wal.note_mark(*boot_id, *position);
         }
-        if offer.live.is_some() || (offer.sender.is_some() && self.wal.is_recovering()) {
+        if offer.live.is_some() || (offer.sender.is_some() && self.context.wal.is_recovering()) {
             // If the queue is full, the ring controller already has rings to adopt, so this one can be dropped.
             drop(self.rings.try_send(offer));
         }
@@ -450,14 +462,16 @@ pub(super) async fn exchange(
     let malformed = |reason: String| CallError::Malformed { reason };
     let call = async |ours| {
         let theirs = transport.push_pull(address, ours).await?;
-        match state_exchange.admits(&theirs, Some(address)) && !theirs.members.is_empty() {
-            true => Ok(theirs),
-            false => Err(CallError::Unreachable {
-                reason: "it belongs to another ring".to_owned(),
-            }),
+        if !state_exchange.admits(&theirs, Some(address)) || theirs.members.is_empty() {
+            let reason = "it belongs to another ring".to_owned();
+            return Err(CallError::Unreachable { reason });
         }
+        let checked = state_exchange.check_names(&theirs).await;
+        checked
+            .map(|()| theirs)
+            .map_err(|reason| CallError::Refused { reason })
     };
-    if !state_exchange.gate.is_trusted(address) {
+    if !state_exchange.gate.is_trusted(address, transport) {
         call(state_exchange.introduction(inquiry::encode_request(&state_exchange.cluster_id)))
             .await?;
     }

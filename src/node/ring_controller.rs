@@ -229,7 +229,7 @@ impl RingController {
         );
         let (state_exchange, receivers) = StateExchange::new(
             parts.membership.clone(),
-            context.wal.clone(),
+            context.clone(),
             gate,
             &parts.cluster_id,
         );
@@ -300,7 +300,10 @@ impl RingController {
                 Some(address) = targets.recv() => self.push_pulls.start(address),
                 // A restarted peer may not know any other member yet. The push-pull tells it about this node, so that
                 // it does not form a separate ring.
-                Some(address) = self.parts.restarted_peers.recv() => self.push_pulls.start(address),
+                Some(address) = self.parts.restarted_peers.recv() => {
+                    self.state_exchange.gate.note_restart(address);
+                    self.push_pulls.start(address);
+                }
                 changed = self.view.changed() => {
                     if changed.is_err() {
                         tracing::error!("membership has stopped");

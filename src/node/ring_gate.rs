@@ -9,7 +9,10 @@ use std::{
 };
 
 use shard_cache_membership::{
-    identity::NodeIdentity, inquiry, seed_lookups::SeedLookup, view::View,
+    identity::{BootId, NodeIdentity},
+    inquiry,
+    seed_lookups::SeedLookup,
+    view::View,
 };
 use tokio::sync::watch;
 
@@ -22,7 +25,7 @@ use crate::{
         roster::RosterState,
     },
     sync::{Mutex, lock},
-    transport::PushPull,
+    transport::{LinkState, PeerTransport, PushPull},
 };
 
 /// For this long after its start, a newcomer joins no other ring than that of its seeds.
@@ -66,6 +69,8 @@ struct State {
     /// Set while this node still has the members of a ring that it has given up.
     is_closed: bool,
     foreign: BTreeMap<SocketAddr, ForeignNode>,
+    /// The present members at whose addresses another process has answered.
+    ended_boots: BTreeSet<BootId>,
 }
 
 struct ForeignNode {
@@ -89,6 +94,7 @@ impl RingGate {
             waits_until: Monotonic::default(),
             is_closed: false,
             foreign: BTreeMap::new(),
+            ended_boots: BTreeSet::new(),
         };
         Self {
             state: Arc::new(Mutex::new(state)),
@@ -162,10 +168,26 @@ impl RingGate {
         state.own.stage != Stage::Loading && self.ring(&state).is_none()
     }
 
-    /// Whether this node may send its members to `address` before it knows the affiliation of the node there.
-    pub(super) fn is_trusted(&self, address: SocketAddr) -> bool {
-        let is_active = lock(&self.state).own.stage == Stage::Active;
-        is_active && self.is_member_at(address)
+    /// Whether this node may send its members to `address` before it knows the affiliation of the node there. A node of
+    /// release 1.0.0 would merge them, even if it has only got the address of a member that has just crashed.
+    pub(super) fn is_trusted(&self, address: SocketAddr, transport: &dyn PeerTransport) -> bool {
+        let view = self.view.borrow().clone();
+        let member = view.present().find(|it| it.peer_addr == address);
+        let state = lock(&self.state);
+        state.own.stage == Stage::Active
+            && member.is_some_and(|it| {
+                !state.ended_boots.contains(&it.boot_id)
+                    && transport.reach(it.node_id) != LinkState::Down
+            })
+    }
+
+    /// Notes that another process answers at the address of a member.
+    pub(super) fn note_restart(&self, address: SocketAddr) {
+        let view = self.view.borrow().clone();
+        let boots = &mut lock(&self.state).ended_boots;
+        boots.retain(|boot_id| view.present().any(|it| it.boot_id == *boot_id));
+        let ended = view.present().filter(|it| it.peer_addr == address);
+        boots.extend(ended.map(|it| it.boot_id));
     }
 
     fn is_member_at(&self, address: SocketAddr) -> bool {
@@ -207,7 +229,7 @@ impl RingGate {
             .retain(|_, it| now < it.last_contact + FOREIGN_MEMORY);
         let earlier = state.foreign.remove(&address);
         match (verdict, theirs.ring) {
-            (Verdict::Admit, Some(ring)) if own.ring.is_none() => {
+            (Verdict::Admit, Some(ring)) if own.ring.is_none() && !theirs.members.is_empty() => {
                 (state.chosen, state.waits_until) =
                     (Some(RingAt { ring, address }), now + RING_WAIT);
             }

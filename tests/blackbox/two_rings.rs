@@ -58,6 +58,27 @@ async fn clusters_with_the_same_names_stay_apart_if_one_gets_an_address_of_the_o
 }
 
 #[tokio::test]
+async fn a_node_that_enters_through_a_restarted_member_does_not_end_its_namesake() {
+    let mut cluster = Cluster::start(3, Options::default()).await;
+    cluster[0].write_keys("old").await;
+    cluster.wait_until_safe().await;
+    cluster[0].kill9();
+    let namesake = LaunchOptions::new("n2", 3).seed(cluster[0].addresses().peer);
+    let namesake = namesake.start().await;
+    namesake.freeze();
+    cluster[0].restart().await;
+    cluster.wait_until_safe().await;
+    namesake.thaw();
+    until("the namesake is refused", PATIENCE, async || {
+        let log = namesake.log();
+        met(log.contains("is in use at"), log)
+    })
+    .await;
+    cluster.wait_until_safe().await;
+    assert_eq!(cluster[1].count_keys("old").await, 100);
+}
+
+#[tokio::test]
 async fn all_nodes_of_a_discarded_ring_join_the_other_ring() {
     let mut discarded = Cluster::start(3, Options::default()).await;
     discarded[0].write_keys("discarded").await;

@@ -2,7 +2,7 @@
 //!
 //! A *stranger* is a sender that this node does not know, and that does not know this node's boot id. The agent drops its
 //! datagram, and requests a push-pull instead. The caller merges the stranger's members only if they belong to this
-//! cluster. A *newcomer* belongs to no cluster yet, so every node accepts its request to join.
+//! cluster. A *newcomer* belongs to no cluster yet, so a node accepts its request to join, unless its name is in use.
 
 use std::{net::SocketAddr, sync::Arc};
 
@@ -41,6 +41,12 @@ impl Agent {
         let (own, Header { src, dst, .. }) = (self.swim.identity(), header);
         let is_newcomer =
             header.message == Message::Announce && *dst == NodeIdentity::unknown_at(dst.addr);
+        // The caller checks whether a namesake still runs.
+        let is_namesake = |it: &foca::Member<NodeIdentity>| {
+            it.id().node_id == src.node_id && it.id().addr != src.addr
+        };
+        let is_newcomer =
+            is_newcomer && src.node_id != own.node_id && !self.swim.iter_members().any(is_namesake);
         let knows_own = (dst.node_id, dst.boot_id) == (own.node_id, own.boot_id);
         // A node of an older release answers any request to join, and so learns boot ids of other clusters.
         if (knows_own || is_newcomer) && src.protocol_max >= own.protocol_max {

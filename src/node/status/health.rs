@@ -129,7 +129,10 @@ impl NodeStatus {
             Some(recovery) => BTreeSet::from_iter(recovery.awaited()),
             None => self.slots.availability(&self.reached(view)).absent,
         };
-        let names = awaited.iter().map(|it| self.name_of(view, it.node_id));
+        // A forgotten member would set its log aside if it started.
+        let commands = self.ring_controller.state_exchange.known_commands.load();
+        let awaited = awaited.into_iter().filter(|it| !commands.is_forgotten(*it));
+        let names = awaited.map(|it| self.name_of(view, it.node_id));
         names.collect()
     }
 

@@ -664,7 +664,7 @@ impl Coordinator {
                 needed: requirement.least,
             });
         }
-        if requirement.rule == QuorumRule::FullOwner
+        if requirement.rule != QuorumRule::AnyOwner
             && requirement.least == requirement.required
             && let Some(error) = self.stall_error(placement.slot)
         {
