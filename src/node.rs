@@ -12,6 +12,7 @@ mod diagnostics;
 mod drain;
 mod drain_deadline;
 mod duplicate_node;
+mod inquiry;
 mod memory;
 mod namesakes;
 mod push_pull;

@@ -71,7 +71,8 @@ telemetry: clock config
 security: clock config pacer
 
 # replication
-wal:
+removal:
+wal: removal
 staging: wal
 replica: staging wal
 backlog:
@@ -80,7 +81,7 @@ transport: replica staging wal
 context: cluster_map replica transport wal
 fetch: context staging transport
 hints: context replica staging transport
-slot_copy: cluster_map context hints replica staging transport wal
+slot_copy: cluster_map context hints removal replica staging transport wal
 repair: context hints replica slot_copy transport
 coordinator: backlog cluster_map context hints staging transport wal
 keyspace: context coordinator transport
@@ -102,7 +103,7 @@ grpc: coordinator frontend keyspace
 http: coordinator frontend keyspace
 resp: coordinator expired_fields frontend keyspace notifications rdb usage wal
 node: cluster_map context coordinator expired_fields fetch frontend grpc hints history http keyspace notifications peer
-    popularity repair replica resp slot_copy staging transport usage wal
+    popularity removal repair replica resp slot_copy staging transport usage wal
 fuzzing: coordinator frontend grpc rdb resp transport wal
 ";
 

@@ -32,8 +32,7 @@ use crate::{
     options::Options,
     recorder::Recorder,
     repeats::Repeats,
-    task,
-    world::{HostId, HostState, World, nanos},
+    world::{self, HostId, HostState, World, nanos},
 };
 
 /// The nodes of a run. Clones share the same cluster.
@@ -307,7 +306,7 @@ impl Cluster {
         patience: Duration,
         request: impl Future<Output = T> + Send + 'static,
     ) -> Result<T, &'static str> {
-        task::request(self.world(), HostId(node), patience, request).await
+        world::request::run(self.world(), HostId(node), patience, request).await
     }
 
     /// Whether a node has been started and has not started to leave since.

@@ -15,7 +15,7 @@ use crate::{
     client_request::{KEY_BYTES_MAX, UPDATED},
     fault::{Fault, FaultKind},
     history::{Floors, Invariant},
-    incidents::Incident,
+    incident_kind::Incident,
     node,
     plant::PlantedBug,
     span::Span,

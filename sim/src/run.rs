@@ -1,7 +1,7 @@
 //! A single run: the nodes form a ring, faults happen while clients send requests, all faults end, and the cluster must
 //! recover.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::time::Duration;
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -11,15 +11,13 @@ use crate::{
     client_request::ClientRequest,
     cluster::Cluster,
     collections::{self, queues},
-    fault::FaultKind,
     faults,
-    history::{self, Clocks, Consistency, Event, Floors, Header, History, Invariant, Promises},
+    history::{self, Clocks, Consistency, Event, Floors, Header, Invariant, Promises},
     hot_keys, incidents,
     invariants::InvariantChecks,
-    keyspace, local_reads,
-    masking::Cause,
-    node, notifications,
+    keyspace, local_reads, node, notifications,
     options::Options,
+    outcome::{Outcome, replay},
     recorder::Recorder,
     task::begin,
     transactions, turnover, updates,
@@ -57,22 +55,6 @@ const USAGE_INTERVAL: Duration = Duration::from_secs(10);
 /// The checker assumes that no node's clock is wrong by more than this. The bound includes the effects of faults: small
 /// steps of the wall clock, which nodes adopt, and gradual corrections (slewing) during a fault.
 const CLOCK_BOUND: Duration = Duration::from_millis(300);
-
-#[derive(Clone, Debug)]
-pub struct Outcome {
-    /// Hash of all events.
-    pub trace: u64,
-    pub events: u64,
-    /// Virtual time that passed.
-    pub simulated: Duration,
-    pub history: History,
-    /// How often nodes took each code path that is rare in production. See the module `paths`.
-    pub paths: BTreeMap<&'static str, u64>,
-    /// Descriptions of the failed liveness checks, such as a cluster that formed no ring or did not recover in time.
-    pub failures: Vec<String>,
-    /// The violations of G13, by kind of fault, command and error.
-    pub causes: BTreeMap<String, Cause>,
-}
 
 /// Executes a run.
 pub fn run(options: &Options, print: bool) -> Outcome {
@@ -374,41 +356,4 @@ fn promises(options: &Options) -> Promises {
         }),
         ..promises
     }
-}
-
-/// The command that repeats the run.
-pub fn replay(options: &Options) -> String {
-    if let Some(given) = &options.given {
-        return given.replay.clone();
-    }
-    let (seed, seconds) = (options.seed, options.duration.as_secs());
-    let mut command = format!("shard-cache-sim run --seed {seed} --seconds {seconds}");
-    let mut drawn = Options::of_seed(seed, options.duration);
-    if let Some(incident) = options.incident {
-        command = format!("shard-cache-sim run --seed {seed} --incidents={incident}");
-        drawn = options.clone();
-    } else if options.has_one_fault {
-        command.push_str(" --one-fault");
-        drawn = Options::with_one_fault(seed, options.duration);
-    } else if options.faults.contains(&FaultKind::Blackout) {
-        command.push_str(" --blackouts");
-        drawn = Options::with_blackouts(seed, options.duration);
-    } else if options.topology.log_bytes.is_some() {
-        command.push_str(" --disks");
-        drawn = Options::with_disks(seed, options.duration);
-    }
-    if options.topology.tombstone_bytes != drawn.topology.tombstone_bytes {
-        command.push_str(" --scarce");
-    }
-    if options.topology.replica_set_size != drawn.topology.replica_set_size {
-        command.push_str(" --replica-sets");
-    }
-    if options.faults != drawn.faults {
-        let faults: Vec<_> = options.faults.iter().map(FaultKind::to_string).collect();
-        command.push_str(&format!(" --faults {}", faults.join(",")));
-    }
-    if let Some(plant) = options.plant {
-        command.push_str(&format!(" --plant {plant}"));
-    }
-    command
 }

@@ -8,7 +8,7 @@ use shard_cache_sim::{
         judged::JudgedRun,
         mutants::{MutantResult, try_bug},
     },
-    incidents::Incident,
+    incident_kind::Incident,
     known_bugs,
     options::Options,
     plant::PlantedBug,

@@ -37,11 +37,11 @@ use thiserror::Error;
 use tokio::sync::watch;
 
 use super::{
-    push_pull::inquire,
+    inquiry::{inquire, with_timeout},
     ring_gate::{RingAt, affiliation_of},
 };
 use crate::{
-    clock::{BoxFuture, Clock},
+    clock::Clock,
     clock_skew::{self, Sample},
     ring::Bootstrap,
     transport::{
@@ -51,8 +51,6 @@ use crate::{
     },
 };
 
-/// Timeout for resolving a name, and for asking a node. A node that does not answer in time counts as absent.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of seeds that the node asks before it starts. Also limits the number of addresses per seed.
 const SEEDS_MAX: usize = 8;
 /// Maximum number of suspected duplicates that the node contacts before it starts.
@@ -160,7 +158,7 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`], and
+    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`](super::inquiry::RESPONSE_TIMEOUT), and
     /// with a data directory up to [`SILENT_MEMBER_WAIT`] more. Cancel-safe.
     ///
     /// # Errors
@@ -331,19 +329,6 @@ impl DuplicateWatch {
         let response = with_timeout(&*self.clock, asking).await?;
         let own = BootId(self.boot.load(Ordering::Acquire));
         self.claim.find_duplicate(address, &response.by, Some(own))
-    }
-}
-
-/// The result of a future, or `None` after [`RESPONSE_TIMEOUT`].
-pub(super) async fn with_timeout<T>(
-    clock: &dyn Clock,
-    response: impl Future<Output = Option<T>>,
-) -> Option<T> {
-    let timeout: BoxFuture<()> = clock.sleep(RESPONSE_TIMEOUT);
-    tokio::select! {
-        biased;
-        response = response => response,
-        () = timeout => None,
     }
 }
 

@@ -9,7 +9,7 @@ use shard_cache_membership::{
     inquiry,
 };
 
-use super::{duplicate_node::with_timeout, push_pull::inquire};
+use super::inquiry::{inquire, with_timeout};
 use crate::{context::NodeContext, transport::PushPull};
 
 /// Maximum number of names that one check examines.

@@ -8,13 +8,14 @@ use bytes::Bytes;
 use shard_cache_membership::{
     handle::Handle,
     identity::{BootId, NodeId, NodeIdentity},
-    inquiry::{self, InquiryResponse},
+    inquiry,
     record::Phase,
 };
 use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
+    inquiry::inquire,
     namesakes,
     ring_gate::{RingAt, RingGate, affiliation_of},
 };
@@ -428,26 +429,6 @@ impl PushPulls {
         };
         self.context.workers.spawn("push-pull", Box::pin(task));
     }
-}
-
-/// Asks the node at `address` for its identity and its members, without joining the cluster.
-///
-/// # Errors
-/// [`CallError`].
-pub(super) async fn inquire(
-    address: SocketAddr,
-    cluster_id: &str,
-    transport: &dyn PeerTransport,
-) -> Result<InquiryResponse, CallError> {
-    let question = PushPull {
-        members: inquiry::encode_request(cluster_id).into(),
-        ..PushPull::default()
-    };
-    let response = transport.push_pull(address, question).await?;
-    let response = inquiry::decode_response(cluster_id, &response.members);
-    response.map_err(|error| CallError::Malformed {
-        reason: error.to_string(),
-    })
 }
 
 /// Exchanges states with the node at `address`, unless one of the two nodes finds that they belong to different clusters.

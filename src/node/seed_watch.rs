@@ -22,7 +22,7 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    push_pull::inquire,
+    inquiry::inquire,
     seed_failures::{SeedEvent, SeedFailure, SeedFailures, SeedHistory, is_at_member},
 };
 use crate::{context::NodeContext, transport::CallError};

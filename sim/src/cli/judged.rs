@@ -9,8 +9,9 @@ use crate::{
     check::check,
     history::{Event, Mark},
     options::Options,
+    outcome::Outcome,
     report::{Report, Summary},
-    run::{self, Outcome},
+    run,
     scenario::Scenario,
 };
 

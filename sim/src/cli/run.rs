@@ -6,7 +6,7 @@ use clap::{Args, ValueEnum};
 
 use super::{check::Exit, judged::JudgedRun, report_file::ReportArguments};
 use crate::{
-    fault::FaultKind, history, incidents::Incident, options::Options, plant::PlantedBug,
+    fault::FaultKind, history, incident_kind::Incident, options::Options, plant::PlantedBug,
     world::logs,
 };
 

@@ -22,8 +22,7 @@ use crate::{
     disk::SimDisk,
     history::Event,
     node::{self, NodeOptions},
-    task,
-    world::{HostId, HostState, network::Path},
+    world::{self, HostId, HostState, network::Path},
 };
 
 /// Time limit for a cluster to settle while nothing is in its way.
@@ -186,7 +185,7 @@ impl Deployment {
         request: impl Future<Output = T> + Send + 'static,
     ) -> Option<T> {
         let host = self.machine(index, |it| it.host);
-        let reply = task::request(&self.site.world, host, patience, request);
+        let reply = world::request::run(&self.site.world, host, patience, request);
         reply.await.ok()
     }
 

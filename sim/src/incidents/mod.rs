@@ -15,26 +15,25 @@ mod scripts;
 
 use std::{
     collections::BTreeMap,
-    fmt,
     net::Ipv4Addr,
     ops::RangeInclusive,
     sync::{Arc, Mutex},
     time::Duration,
 };
 
-use clap::ValueEnum;
+use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
-use serde::Serialize;
 use shard_cache_node::config::KeyHash;
 use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use crate::{
     cluster::lock,
     history::{Header, Promises},
+    incident_kind::Incident,
     node,
     options::{Load, Network, Options, Topology, option_rng},
+    outcome::{Outcome, replay},
     recorder::Recorder,
-    run::{self, Outcome},
     span::Span,
     world::{HostId, HostState, World, nanos},
 };
@@ -45,37 +44,6 @@ const HOSTS: u16 = 10;
 const OUTSIDE: HostId = HostId(HOSTS);
 /// Interval at which a script checks the condition that it waits for.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-
-/// What happens to a cluster.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, ValueEnum)]
-#[serde(rename_all = "snake_case")]
-#[value(rename_all = "snake_case")]
-pub enum Incident {
-    /// A node gets the former address of a node of another cluster.
-    AddressReuse,
-    /// Several disks fail together, mostly because they are full.
-    FullDisks,
-    /// Nodes start before their volumes are mounted.
-    LateVolumes,
-    /// Nodes restart gracefully beside a node with less room, which evicts.
-    UnequalMemory,
-    /// Nodes restart gracefully, one at a time, while another one is down.
-    Rollout,
-    /// Two nodes stop at once, and the operator forgets them.
-    ScaleDown,
-    /// A replica set crashes while it coordinates transactions on the keys of another one.
-    ReplicaSetLost,
-    /// Two nodes stop responding, and may never return.
-    MachinesLost,
-    /// The operator asks a node that is cut off for advice.
-    CutOff,
-}
-
-impl fmt::Display for Incident {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.serialize(f)
-    }
-}
 
 impl Options {
     /// The options of a run with one of the incidents in `kinds`, or with any if `kinds` is empty. Consecutive seeds take
@@ -193,7 +161,7 @@ pub(crate) fn run(options: &Options, incident: Incident, print: bool) -> Outcome
     world.network(|network| network.set_all(options.network.path()));
     let header = Header {
         seed: Some(options.seed),
-        replay: Some(run::replay(options)),
+        replay: Some(replay(options)),
         promises: Some(Promises::default()),
         ..Header::default()
     };

@@ -27,7 +27,7 @@ use clap::ValueEnum;
 use serde::Serialize;
 use shard_cache_node::config::{Config, OnLoss, SyncPolicy};
 
-use crate::{history::Invariant, incidents::Incident};
+use crate::{history::Invariant, incident_kind::Incident};
 
 /// How long nodes with the bug [`PlantedBug::TombstonePurgedEarly`] keep tombstones. Hints with older writes may stay
 /// pending for much longer.

@@ -26,6 +26,7 @@ mod executor;
 mod hosts;
 pub mod logs;
 pub mod network;
+pub(crate) mod request;
 mod segment;
 pub mod streams;
 mod trace;

@@ -6,6 +6,13 @@ use tokio::sync::oneshot;
 
 use crate::clock::BoxFuture;
 
+pub(super) fn is_full(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded
+    )
+}
+
 /// One directory. The methods block the calling thread.
 pub trait Disk: Send + Sync + 'static {
     /// The names of the files, in any order.

@@ -12,50 +12,16 @@ use super::{
     aside,
     buffer::lock,
     files::check_access,
-    health::Condition,
+    health::{Condition, Failure},
     segment::Header,
     writer::{Output, State, UNWRITTEN_BYTES_MAX, Writer},
 };
-use crate::clock::Monotonic;
 
 /// Time between two attempts to continue a WAL that has failed.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
 /// The disk is low on room if less than this fraction of the WAL's size is free, within these bounds in bytes.
 const RESERVE_DIVISOR: u64 = 32;
 const RESERVE_BYTES: RangeInclusive<u64> = 512 << 10..=64 << 20;
-
-/// The state of a WAL that is not written, because its disk has failed.
-#[derive(Clone, Copy)]
-pub(super) struct Failure {
-    retry_at: Monotonic,
-    /// Whether the files lack items that the buffer lacks too. Only a new WAL can then continue.
-    has_gap: bool,
-}
-
-/// The last measurement of the room for the WAL.
-pub(super) struct Room {
-    /// The free bytes of the disk, less the bytes that were written since.
-    pub(super) free_bytes: u64,
-    /// If the data does not fit into `persistence.max_size`, the bytes that it needs.
-    pub(super) needed_bytes: Option<u64>,
-    /// Whether the WAL may exceed `persistence.max_size`, because it has reached it and needs checkpoints to shrink.
-    pub(super) may_exceed_limit: bool,
-}
-
-impl Room {
-    pub(super) const UNMEASURED: Self = Self {
-        free_bytes: u64::MAX,
-        needed_bytes: None,
-        may_exceed_limit: false,
-    };
-}
-
-pub(super) fn is_full(error: &io::Error) -> bool {
-    matches!(
-        error.kind(),
-        ErrorKind::StorageFull | ErrorKind::QuotaExceeded
-    )
-}
 
 fn reserve(size: u64) -> u64 {
     (size / RESERVE_DIVISOR).clamp(*RESERVE_BYTES.start(), *RESERVE_BYTES.end())

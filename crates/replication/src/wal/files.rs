@@ -8,8 +8,7 @@ use std::{
 
 use super::{
     aside,
-    disk::{Disk, File},
-    failure::is_full,
+    disk::{Disk, File, is_full},
     reader::{Segments, segment_starts},
     schedule::Schedule,
     segment::{self, Header},

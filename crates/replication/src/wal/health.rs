@@ -6,7 +6,7 @@ use std::sync::{
 };
 
 use super::buffer::lock;
-use crate::telemetry::Metrics;
+use crate::{clock::Monotonic, telemetry::Metrics};
 
 /// The low bits of a [`LogEpoch`] hold the condition.
 const CONDITION_BITS: u32 = 2;
@@ -43,6 +43,32 @@ impl LogEpoch {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, thiserror::Error)]
 #[error("this node cannot write its log")]
 pub struct LogFailed;
+
+/// The state of a WAL that is not written, because its disk has failed.
+#[derive(Clone, Copy)]
+pub(super) struct Failure {
+    pub(super) retry_at: Monotonic,
+    /// Whether the files lack items that the buffer lacks too. Only a new WAL can then continue.
+    pub(super) has_gap: bool,
+}
+
+/// The last measurement of the room for the WAL.
+pub(super) struct Room {
+    /// The free bytes of the disk, less the bytes that were written since.
+    pub(super) free_bytes: u64,
+    /// If the data does not fit into `persistence.max_size`, the bytes that it needs.
+    pub(super) needed_bytes: Option<u64>,
+    /// Whether the WAL may exceed `persistence.max_size`, because it has reached it and needs checkpoints to shrink.
+    pub(super) may_exceed_limit: bool,
+}
+
+impl Room {
+    pub(super) const UNMEASURED: Self = Self {
+        free_bytes: u64::MAX,
+        needed_bytes: None,
+        may_exceed_limit: false,
+    };
+}
 
 #[derive(Default)]
 pub(super) struct Health {

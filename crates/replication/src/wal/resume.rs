@@ -7,8 +7,7 @@ use shard_cache_membership::identity::BootId;
 use super::{
     Header, Loaded, LogFailed, Wal, aside,
     buffer::lock,
-    disk::{self, Disk},
-    failure::is_full,
+    disk::{self, Disk, is_full},
     files::Files,
     items,
     segment::FRAME_HEADER_BYTES,

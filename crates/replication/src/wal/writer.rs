@@ -18,9 +18,8 @@ use tokio::sync::Notify;
 use super::{
     buffer::{Buffer, Frame, lock},
     disk::Disk,
-    failure::{Failure, Room},
     files::Files,
-    health::{Condition, Health, LogFailed},
+    health::{Condition, Failure, Health, LogFailed, Room},
     items::{self, Base},
     retire::Retirement,
     schedule::SizeLimit,
