@@ -248,7 +248,9 @@ impl Node {
         let table = SlotTable::new(context.map.partitioner, own, quorums);
         let slots = Arc::new(Slots::new(table, &context, Arc::clone(&hints), on_loss));
         let (agreements, departure) = (Agreements::default(), Departure::new());
+        let (found, duplicate) = watch::channel(None);
         let parts = RingControllerParts {
+            duplicate: found.clone(),
             membership: membership.clone(),
             restarted_peers,
             slots: Arc::clone(&slots),
@@ -269,7 +271,6 @@ impl Node {
         let roster = Roster::new(roster_config(config), own);
         let (ring_controller, controller) =
             RingController::new(context.clone(), parts, roster, own);
-        let (found, duplicate) = watch::channel(None);
         let duplicates = DuplicateWatch {
             claim: claim(config, addresses, advertised),
             suspicions: membership.duplicates(),

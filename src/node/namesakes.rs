@@ -3,6 +3,8 @@
 //! If gossip lists two processes with one name, the older one exits. A new cluster whose first node has joined another
 //! cluster as its restarted member would thus end all other members of that cluster.
 
+use std::net::SocketAddr;
+
 use futures_util::future::join_all;
 use shard_cache_membership::{
     identity::{BootId, NodeIdentity},
@@ -15,15 +17,24 @@ use crate::{context::NodeContext, transport::PushPull};
 /// Maximum number of names that one check examines.
 const NAMES_MAX: usize = 8;
 
+/// Two running processes with one name.
+#[derive(Debug, thiserror::Error)]
+#[error("the node name {name:?} is in use at {ours} and at {}", theirs.peer_addr())]
+pub(super) struct Namesakes {
+    pub(super) name: String,
+    ours: SocketAddr,
+    pub(super) theirs: NodeIdentity,
+}
+
 /// Checks the members of a peer that gossip does not list yet.
 ///
 /// # Errors
-/// If two processes with one name answer: a member of this node, and one of the peer.
+/// If two processes with one name answer: a member of this node, and one of the peer. This node's own name comes first.
 pub(super) async fn check(
     context: &NodeContext,
     cluster_id: &str,
     state: &PushPull,
-) -> Result<(), String> {
+) -> Result<(), Namesakes> {
     let Ok(theirs) = inquiry::decode_response(cluster_id, &state.members) else {
         return Ok(());
     };
@@ -46,10 +57,18 @@ pub(super) async fn check(
         let name = view.name_of(ours.node_id);
         async move {
             let are_running = both.await == [true, true];
-            are_running
-                .then(|| format!("the node name {name:?} is in use at {here} and at {there}"))
+            are_running.then_some(Namesakes {
+                name,
+                ours: here,
+                theirs: *theirs,
+            })
         }
     });
     let conflicts = join_all(Vec::from_iter(checks)).await;
-    conflicts.into_iter().flatten().next().map_or(Ok(()), Err)
+    let is_other = |it: &Namesakes| it.theirs.node_id != view.own;
+    conflicts
+        .into_iter()
+        .flatten()
+        .min_by_key(is_other)
+        .map_or(Ok(()), Err)
 }

@@ -15,6 +15,7 @@ use shard_cache_proto::peer::{self, recovery::Mark};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
+    duplicate_node::DuplicateNode,
     inquiry::inquire,
     namesakes,
     ring_gate::{RingAt, RingGate, affiliation_of},
@@ -183,6 +184,8 @@ pub(super) struct StateExchange {
     membership: Handle,
     context: NodeContext,
     pub(super) gate: RingGate,
+    /// Set if this node must exit.
+    duplicate: watch::Sender<Option<DuplicateNode>>,
     cluster_id: Arc<str>,
     rings: mpsc::Sender<RingOffer>,
     commands: mpsc::Sender<CommandEvent>,
@@ -205,6 +208,7 @@ impl StateExchange {
         membership: Handle,
         context: NodeContext,
         gate: RingGate,
+        duplicate: watch::Sender<Option<DuplicateNode>>,
         cluster_id: &str,
     ) -> (Self, StateReceivers) {
         let (rings, ring_receiver) = mpsc::channel(QUEUE_MAX);
@@ -215,6 +219,7 @@ impl StateExchange {
             commands,
             context,
             gate,
+            duplicate,
             cluster_id: cluster_id.into(),
             own_ring: Arc::default(),
             own_recovery: Arc::default(),
@@ -294,13 +299,31 @@ impl StateExchange {
         }
     }
 
-    /// See [`namesakes::check`]. Between two active nodes, the older namesake exits instead.
+    /// See [`namesakes::check`]. If this node is still alone and a member of the peer has its name, it must exit.
+    /// Between two active nodes, the older namesake exits instead.
     async fn check_names(&self, state: &PushPull) -> Result<(), String> {
-        let theirs = affiliation_of(state, &self.cluster_id).map(|it| it.stage);
-        match (self.gate.own().stage, theirs) {
-            (Stage::Active, Some(Stage::Active)) => Ok(()),
-            _ => namesakes::check(&self.context, &self.cluster_id, state).await,
+        let (own, theirs) = (self.gate.own(), affiliation_of(state, &self.cluster_id));
+        let Some(theirs) =
+            theirs.filter(|it| (own.stage, it.stage) != (Stage::Active, Stage::Active))
+        else {
+            return Ok(());
+        };
+        let Err(namesakes) = namesakes::check(&self.context, &self.cluster_id, state).await else {
+            return Ok(());
+        };
+        let is_established =
+            own.stage == Stage::Active || self.context.view.borrow().present().count() > 1;
+        if namesakes.theirs.node_id == self.context.own
+            && !is_established
+            && theirs.node.member.node_id != self.context.own
+        {
+            self.duplicate.send_replace(Some(DuplicateNode::Name {
+                name: namesakes.name.clone(),
+                address: namesakes.theirs.peer_addr(),
+                boot_id: namesakes.theirs.boot_id,
+            }));
         }
+        Err(namesakes.to_string())
     }
 
     /// Answers the push-pull of a peer.

@@ -34,6 +34,7 @@ use self::{
 };
 use super::{
     data_directory::DataDirectory,
+    duplicate_node::DuplicateNode,
     push_pull::{NodePhase, PushPulls, RecoveryPhase, RingOffer, StateExchange, StateReceivers},
     ring_gate::{RingGate, oldest_announced},
 };
@@ -109,6 +110,8 @@ pub(super) struct RingControllerParts {
     /// Cancelled when this node begins to stop, even if it stays in the ring.
     pub(super) stopping: CancellationToken,
     pub(super) directory: Option<DataDirectory>,
+    /// Set if another process has this node's name.
+    pub(super) duplicate: watch::Sender<Option<DuplicateNode>>,
     pub(super) cluster_id: String,
     /// The advertised address for peer links.
     pub(super) address: SocketAddr,
@@ -231,6 +234,7 @@ impl RingController {
             parts.membership.clone(),
             context.clone(),
             gate,
+            parts.duplicate.clone(),
             &parts.cluster_id,
         );
         let (pulled_tx, pulled_rx) = mpsc::channel(1);

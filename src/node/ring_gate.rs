@@ -162,6 +162,12 @@ impl RingGate {
         seeds.iter().flat_map(|it| &it.addresses).copied().collect()
     }
 
+    /// Whether a seed may be another node than the one at `own_address`.
+    fn has_seeds(&self, own_address: SocketAddr) -> bool {
+        let seeds = self.seeds.borrow();
+        seeds.iter().any(|it| it.addresses != [own_address])
+    }
+
     /// Whether this node belongs to no cluster yet.
     pub(super) fn is_newcomer(&self) -> bool {
         let state = lock(&self.state);
@@ -213,7 +219,7 @@ impl RingGate {
             return Verdict::Ignore;
         }
         let (own, Peer { member, address }) = (self.complete(&state), theirs.node);
-        let has_seeds = !self.seeds.borrow().is_empty();
+        let has_seeds = self.has_seeds(own.node.address);
         let contact = Contact {
             is_seed: dialled.is_some_and(|it| own.new_seeds.contains(&it)),
             is_member: self
@@ -259,7 +265,7 @@ impl RingGate {
     /// Call this when a peer has refused this node's settings. Returns whether that concerns this node. If so, and the node
     /// has no seeds, it may be a restarted member with wrong settings, and forms no ring for a while.
     pub(super) fn note_refusal(&self, address: SocketAddr) -> bool {
-        let is_waiting = self.seeds.borrow().is_empty() && self.is_newcomer();
+        let is_waiting = !self.has_seeds(self.own().node.address) && self.is_newcomer();
         let mut state = lock(&self.state);
         if is_waiting {
             (state.chosen, state.waits_until) = (None, self.clock.monotonic() + RING_WAIT);

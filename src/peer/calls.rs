@@ -171,7 +171,8 @@ impl PeerParts {
         let asked = questions.iter().map(|it| it.slot).collect();
         self.wal.sync_slots(&asked).await.map_err(unavailable)?;
         let clocks = (self.present_clock(), self.replica.seal());
-        Ok(replies.map(|replies| slots::encode_replies(own, clocks, &replies)))
+        let evicts_at_entries = self.replica.evicts_at_entries();
+        Ok(replies.map(|replies| slots::encode_replies(own, clocks, evicts_at_entries, &replies)))
     }
 
     pub(super) async fn compare_slots(
@@ -275,6 +276,10 @@ impl PeerParts {
     }
 
     pub(super) async fn report(&self, request: peer::ReportRequest) -> Reply<peer::ReportResponse> {
+        // The sender may be in another cluster, whose member had this address.
+        if request.receiver != 0 {
+            self.expect_boot(request.receiver)?;
+        }
         let mut report = self.queries.report_to_peer(request);
         if request.usage {
             let usage = std::sync::Arc::clone(&self.queries).usage_for_peer().await;

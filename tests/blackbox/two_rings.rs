@@ -64,16 +64,13 @@ async fn a_node_that_enters_through_a_restarted_member_does_not_end_its_namesake
     cluster.wait_until_safe().await;
     cluster[0].kill9();
     let namesake = LaunchOptions::new("n2", 3).seed(cluster[0].addresses().peer);
-    let namesake = namesake.start().await;
+    let mut namesake = namesake.start().await;
     namesake.freeze();
     cluster[0].restart().await;
     cluster.wait_until_safe().await;
     namesake.thaw();
-    until("the namesake is refused", PATIENCE, async || {
-        let log = namesake.log();
-        met(log.contains("is in use at"), log)
-    })
-    .await;
+    assert_eq!(namesake.ended(PATIENCE).await.code(), Some(1));
+    assert!(namesake.log().contains("is in use by the node at"));
     cluster.wait_until_safe().await;
     assert_eq!(cluster[1].count_keys("old").await, 100);
 }

@@ -1604,6 +1604,9 @@ pub struct ExchangeSlotsResponse {
     /// The sender acknowledges no more writes up to this version. Later owners of its slots must not either.
     #[prost(message, optional, tag = "5")]
     pub seal: ::core::option::Option<Ballot>,
+    /// As in ReplyBatch. That value can be seconds old if the link is idle.
+    #[prost(uint64, tag = "6")]
+    pub evicts_at_entries: u64,
 }
 /// Nested message and enum types in `ExchangeSlotsResponse`.
 pub mod exchange_slots_response {
@@ -2055,6 +2058,9 @@ pub struct ReportRequest {
     /// Requests the receiver's usage. Since version 20.
     #[prost(bool, tag = "2")]
     pub usage: bool,
+    /// The boot id that the receiver must have. Since version 21, and 0 before.
+    #[prost(fixed64, tag = "3")]
+    pub receiver: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportResponse {

@@ -271,7 +271,6 @@ pub(crate) trait Tamper {
 }
 
 impl Tamper for peer::ExchangeSlotsRequest {}
-impl Tamper for peer::ExchangeSlotsResponse {}
 impl Tamper for peer::DeliverResponse {}
 impl Tamper for peer::Introduction {}
 impl Tamper for peer::PullSlotsRequest {}
@@ -317,6 +316,14 @@ pub(crate) fn discard_if_younger(
         response.affiliation = own.encode().into();
     }
     Some(())
+}
+
+impl Tamper for peer::ExchangeSlotsResponse {
+    fn tamper(&mut self, plant: PlantedBug) {
+        if plant == PlantedBug::EvictionsCopied {
+            self.evicts_at_entries = 0;
+        }
+    }
 }
 
 impl Tamper for peer::ReplyBatch {

@@ -76,6 +76,7 @@ impl NodeStatus {
         let request = ReportRequest {
             history_from_millis: history_from_millis.filter(|_| has_history),
             usage: false,
+            receiver: member.boot_id.0,
         };
         // Members that are down are asked as well, because this node may be wrong about them.
         let is_down = member.liveness == Liveness::Down;

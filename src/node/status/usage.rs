@@ -48,6 +48,7 @@ impl NodeStatus {
         }
         let request = ReportRequest {
             usage: true,
+            receiver: member.boot_id.0,
             ..ReportRequest::default()
         };
         tokio::select! {

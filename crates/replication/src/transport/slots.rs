@@ -120,6 +120,7 @@ pub fn decode_questions(
 pub fn encode_replies(
     sender: RingMember,
     (clock, seal): (u64, Option<Version>),
+    evicts_at_entries: u64,
     replies: &[Reply],
 ) -> peer::ExchangeSlotsResponse {
     let mut places = Distinct::new();
@@ -151,6 +152,7 @@ pub fn encode_replies(
         configurations: places.values.iter().map(encode).collect(),
         replies,
         seal: seal.map(encode_ballot),
+        evicts_at_entries,
     }
 }
 

@@ -468,7 +468,11 @@ impl PeerTransport for StreamTransport {
             slots::encode_questions(from, peer.boot_id, shared.hybrid_now(), &questions)
         };
         let shared = Arc::clone(&self.shared);
+        let link = self.peers.get(&peer.node_id).map(|it| Arc::clone(&it));
         let decode = move |response: peer::ExchangeSlotsResponse| {
+            if let Some(link) = link {
+                (link.evicts_at_entries).store(response.evicts_at_entries, Ordering::Relaxed);
+            }
             if let Some(seal) = response.seal.map(wire::decode_ballot) {
                 shared
                     .node
