@@ -38,6 +38,14 @@ fn a_lost_replica_set_takes_keys_of_another_only_with_a_planted_bug() {
     assert!(violated.contains_key(&Invariant::Durability));
 }
 
+/// In this run, a large owner becomes full while a new owner copies from it, and the small node is the next source.
+#[test]
+fn a_new_owner_asks_a_large_source_again_before_it_copies_from_a_small_one() {
+    let options = Options::with_incident(777, &[Incident::UnequalMemory]);
+    let judged = JudgedRun::run(options, false);
+    assert!(judged.exit() == Exit::Kept, "{judged}");
+}
+
 #[test]
 fn the_advice_after_lost_machines_keeps_the_other_keys() {
     let options = Options::with_incident(16, &[Incident::MachinesLost]);

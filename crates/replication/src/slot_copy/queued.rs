@@ -34,7 +34,7 @@ use crate::{
 const PAGE_TRIES_MAX: u32 = 4;
 const PAGE_PAUSE_MAX: Duration = Duration::from_millis(400);
 
-/// How often a better source is pulled until it has reached the configuration of this node, and the pause in between.
+/// How often a better source is pulled until its answer counts, and the pause in between.
 const BETTER_SOURCE_TRIES_MAX: u32 = 20;
 const BETTER_SOURCE_PAUSE: Duration = Duration::from_millis(50);
 
@@ -134,7 +134,8 @@ impl QueuedCopies {
         self.copy_differing(source, replies).await
     }
 
-    /// Copies those of the slots in which a peer is or was full. Waits briefly if it is still in a lower configuration.
+    /// Copies those of the slots in which a peer is or was full. Pulls again if its answer does not count, because it
+    /// is still in a lower configuration or has become full during the copy.
     async fn copy_from_better(
         &mut self,
         peer: RingMember,
@@ -143,12 +144,13 @@ impl QueuedCopies {
         for _ in 0..BETTER_SOURCE_TRIES_MAX {
             let mut replies = self.pull(peer, &slots).await?;
             replies.retain(|it| it.top.is_some());
-            slots = replies
-                .iter()
-                .filter(|it| !it.is_answered)
-                .map(|it| it.slot)
-                .collect();
+            slots = replies.iter().map(|it| it.slot).collect();
             self.copy_differing(peer, replies).await?;
+            slots.retain(|slot| {
+                let table = self.poller.slots.table();
+                let has_counted = |it: &SlotState| it.answers().iter().any(|it| it.by == peer);
+                table.is_wanting(*slot) && !table.state(*slot).is_some_and(has_counted)
+            });
             if slots.is_empty() {
                 break;
             }
