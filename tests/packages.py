@@ -15,8 +15,8 @@ import functools
 import os
 import pathlib
 import re
-import subprocess
 import shlex
+import subprocess
 import sys
 import tempfile
 from collections.abc import Iterator

@@ -1,5 +1,5 @@
-# One of two replica sets crashes and restarts empty, during transactions on keys of one or both sets. The other set keeps its
-# keys, with each acknowledged transaction.
+# One of two replica sets crashes and restarts empty, during transactions on keys of one or both sets. The other set
+# keeps its keys, with each acknowledged transaction.
 seed: 1
 seconds: 6
 topology: {nodes: 6, slots: 16, replica_set_size: 3, key_hash: redis}

@@ -1,5 +1,5 @@
-# Two of six nodes crash during transactions, so the slots that both own are lost. The keys of all other slots remain, with each
-# acknowledged transaction.
+# Two of six nodes crash during transactions, so the slots that both own are lost. The keys of all other slots remain,
+# with each acknowledged transaction.
 seed: 1
 seconds: 6
 topology: {nodes: 6, slots: 64}
