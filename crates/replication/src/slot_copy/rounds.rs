@@ -84,6 +84,7 @@ impl Rounds {
     /// shortest pause before the next round.
     async fn round(&mut self) -> Duration {
         let (peers, slots) = (self.poller.peers(), &self.poller.slots);
+        slots.resume_moves();
         slots.drop_late_intents();
         {
             let mut table = slots.table();

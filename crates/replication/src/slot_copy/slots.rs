@@ -15,7 +15,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{
         Arc,
-        atomic::{AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
     },
 };
 
@@ -75,6 +75,8 @@ pub struct Slots {
     losses_accepted_until: AtomicU64,
     /// Number of slots that have lost their data and wait for an operator to accept the loss.
     losses_waiting: AtomicUsize,
+    /// Set if slots have not moved, because the disk fails.
+    has_blocked_moves: AtomicBool,
 }
 
 /// What happens when the data of a slot is lost.
@@ -106,6 +108,7 @@ impl Slots {
             on_loss,
             losses_accepted_until: AtomicU64::new(0),
             losses_waiting: AtomicUsize::new(0),
+            has_blocked_moves: AtomicBool::new(false),
         };
         let snapshot = lock(&slots.table).snapshot();
         slots.map.snapshot.publish(snapshot, |_| {});
@@ -126,6 +129,13 @@ impl Slots {
     /// See [`SlotTable::postpone_moves`].
     pub fn postpone_moves(&self, is_postponing: bool) {
         self.change(|table| table.postpone_moves(is_postponing));
+    }
+
+    /// Moves the slots that have waited for the disk, if it works again.
+    pub(super) fn resume_moves(&self) {
+        if !self.wal.is_blocked() && self.has_blocked_moves.swap(false, Ordering::Relaxed) {
+            self.change(|_| ());
+        }
     }
 
     /// Moves the next slots after a change of the ring.
@@ -337,6 +347,11 @@ impl Slots {
     /// Applies the effects of a change: moves slots, deletes data, and publishes a snapshot.
     fn apply_changes(&self, table: &mut SlotTable) {
         loop {
+            // A restart would undo a move that the log lacks (rule 1).
+            if self.wal.is_blocked() {
+                self.has_blocked_moves.store(true, Ordering::Relaxed);
+                break;
+            }
             let moves = table.moves();
             if moves.is_empty() {
                 break;

@@ -293,6 +293,11 @@ impl Wal {
         now.condition() == Condition::Failing && now != epoch
     }
 
+    /// Whether new items stay in memory, because the disk fails.
+    pub fn is_blocked(&self) -> bool {
+        (self.0.as_ref()).is_some_and(|it| it.writer.is_blocked.load(SeqCst))
+    }
+
     /// Whether a record or promise with this version is only in memory, because the WAL fails.
     #[inline]
     pub fn lacks(&self, version: Version) -> bool {
