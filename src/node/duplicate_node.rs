@@ -158,8 +158,9 @@ pub(super) struct Search<'a> {
 }
 
 impl Search<'_> {
-    /// Asks all nodes that may have this node's name or address. This takes up to three times [`RESPONSE_TIMEOUT`](super::inquiry::RESPONSE_TIMEOUT), and
-    /// with a data directory up to [`SILENT_MEMBER_WAIT`] more. Cancel-safe.
+    /// Asks all nodes that may have this node's name or address. This takes up to three times
+    /// [`RESPONSE_TIMEOUT`](super::inquiry::RESPONSE_TIMEOUT), and with a data directory up to [`SILENT_MEMBER_WAIT`]
+    /// more. Cancel-safe.
     ///
     /// # Errors
     /// The duplicate that answered.

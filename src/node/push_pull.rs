@@ -184,7 +184,7 @@ pub(super) struct StateExchange {
     membership: Handle,
     context: NodeContext,
     pub(super) gate: RingGate,
-    /// Set if this node must exit.
+    /// Set if this node must exit, because another process has its name.
     duplicate: watch::Sender<Option<DuplicateNode>>,
     cluster_id: Arc<str>,
     rings: mpsc::Sender<RingOffer>,

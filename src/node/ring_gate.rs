@@ -105,7 +105,8 @@ impl RingGate {
         }
     }
 
-    /// Takes the ring controller's part of the affiliation. `has_writes` and `is_resumed` stay set for as long as the ring is the same.
+    /// Takes the ring controller's part of the affiliation. `has_writes` and `is_resumed` stay set until the
+    /// ring changes.
     pub(super) fn publish(&self, mut own: Affiliation) {
         let (seeds, mut state) = (self.seed_addresses(), lock(&self.state));
         if own.ring == state.own.ring {

@@ -83,7 +83,7 @@ impl RingController {
         awaits
     }
 
-    /// Runs a push-pull with a member that gossip lists in another ring, in which the gates decide between the rings.
+    /// If gossip lists a member of another ring, runs a push-pull with it. That push-pull decides between the two rings.
     pub(super) fn contact_other_rings(&mut self, view: &View) {
         let member = self
             .roster
