@@ -86,7 +86,7 @@ def main() -> int:
         if not any(package["name"] == name and package["version"] == version for package in external):
             problems.append(f"{name} {version}: is not used any more, remove its exception ({reason})")
     if providers := client_providers(cargo):
-        problems.append(f"shard-cache-client enables {' and '.join(providers)} in rustls: see client/src/tls/mod.rs")
+        problems.append(f"shard-cache-client enables {' and '.join(providers)} in rustls: see client/src/tls.rs")
     problems += [f"{crate}: the tests enable further features; enable them for the node too" for crate in compiled_twice(cargo)]
     for problem in problems:
         print(problem, file=sys.stderr)

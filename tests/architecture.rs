@@ -303,7 +303,7 @@ const COORDINATOR_FOLDERS: [&str; 6] = [
 
 #[test]
 fn the_folders_of_the_coordinator_import_in_one_direction() {
-    // The files beside the folders are below all of them. `mod.rs` assembles the folders, and has no rank.
+    // The files beside the folders are below all of them. `coordinator.rs` assembles the folders, and has no rank.
     let rank = |module: &[String]| match module {
         [top, child, rest @ ..] if top == "coordinator" && child != "tests" => {
             let rank = COORDINATOR_FOLDERS.iter().position(|it| it == child);

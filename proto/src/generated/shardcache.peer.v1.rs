@@ -120,7 +120,7 @@ pub struct Write {
     #[prost(bool, tag = "4")]
     pub update: bool,
     /// Only in a patch: the version of the value to which it applies. The value of the record then contains the changes, in
-    /// the encoding of crates/core/src/tree/mod.rs.
+    /// the encoding of crates/core/src/tree.rs.
     #[prost(message, optional, tag = "5")]
     pub base: ::core::option::Option<Ballot>,
     /// Only in a reference: the node from which the receiver fetches the value.
@@ -1006,7 +1006,7 @@ pub mod record {
         Ghost = 4,
         /// In a miss: a value up to this version may have existed here.
         Unsure = 5,
-        /// The value is a tree in the encoding of crates/core/src/tree/mod.rs. Since version 12 of the protocol between nodes.
+        /// The value is a tree in the encoding of crates/core/src/tree.rs. Since version 12 of the protocol between nodes.
         Tree = 6,
     }
     impl Kind {
