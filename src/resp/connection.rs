@@ -50,8 +50,9 @@ use super::{
     commands::table::CommandId,
     execute::{
         blocking::Blocked,
+        errors::is_unavailable,
         reply_order::ReplyPlace,
-        requests::{Requests, Route, is_unavailable},
+        requests::{Requests, Route},
         step::Step,
         traced::begin_span,
     },

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 
 use super::{local_reads, path::Batch, queue::update_of, session::Session};
-use crate::resp::execute::requests::unlogged;
+use crate::resp::execute::errors::unlogged;
 use crate::{
     clock::Monotonic,
     resp::{

@@ -15,11 +15,7 @@ use crate::{
     coordinator::Unavailable,
     frontend::Reservation,
     resp::{
-        execute::{
-            blocking::Blocked,
-            requests::{Requests, refused},
-            step::Step,
-        },
+        execute::{blocking::Blocked, errors::refused, requests::Requests, step::Step},
         wire::reply::{Protocol, Reply},
     },
     telemetry::traces::Span,

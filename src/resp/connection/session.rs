@@ -39,7 +39,8 @@ use crate::{
         execute::{
             about,
             blocking::Blocked,
-            requests::{Form, isolation, key_of, refused, request_of},
+            errors::refused,
+            requests::{Form, isolation, key_of, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
             transaction_limits::{TRANSACTION_BYTES_MAX, WATCHED_MAX},

@@ -26,7 +26,7 @@ use super::{
 use crate::{
     clock::BoxFuture,
     frontend::transit::Overdraft,
-    resp::execute::requests::unlogged,
+    resp::execute::errors::unlogged,
     telemetry::ConnectionEnd,
     wal::{LogEpoch, LogFailed},
 };

@@ -3,7 +3,8 @@
 //! - WATCH and EXEC can both miss a value that the client has read in between, if only some owners have evicted it. A read of
 //!   the connection that finds a value therefore counts as a change.
 //! - A mark can replace the version of a value that was created and removed. A mark therefore counts as a change if it has
-//!   reached the time at which the key was last *verified*: read, and found unchanged. `watch_checks` makes these reads.
+//!   reached the time at which the key was last *verified*: read, and found unchanged. `transactions::watch_checks`
+//!   makes these reads.
 //! - A flush gives all keys a new version, and hides whether they had a value. It therefore counts as a change, unless the
 //!   connection sends it and can check its keys first.
 

@@ -5,8 +5,9 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::{
+    errors::{is_leased, refused},
     reply_order::ReplyPlace,
-    requests::{Form, Requests, is_leased, refused, removal, was_present},
+    requests::{Form, Requests, removal, was_present},
     step::Step,
 };
 use crate::{

@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::requests::{Requests, refused};
+use super::{errors::refused, requests::Requests};
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult},

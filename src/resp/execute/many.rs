@@ -10,7 +10,8 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 
 use super::{
-    requests::{Form, Requests, Route, checked, is_unavailable, is_unknown, key_of, refused},
+    errors::{is_unavailable, is_unknown, refused},
+    requests::{Form, Requests, Route, checked, key_of},
     transactions::{Item, Transaction},
 };
 use crate::{

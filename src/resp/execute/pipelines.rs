@@ -2,8 +2,9 @@
 //! wait for an earlier one. A command on a key that other transactions use takes this path too, and so joins their next group.
 
 use super::{
+    errors::{is_unavailable, is_unknown},
     many,
-    requests::{Form, Requests, Route, checked, is_unavailable, is_unknown},
+    requests::{Form, Requests, Route, checked},
     step::Step,
     transactions::{Item, Transaction},
 };

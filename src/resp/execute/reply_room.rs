@@ -5,8 +5,9 @@
 use std::sync::Arc;
 
 use super::{
+    errors::refused,
     reply_order::ReplyPlace,
-    requests::{Form, Requests, Route, encoded_reply, refused},
+    requests::{Form, Requests, Route, encoded_reply},
 };
 use crate::{
     coordinator::{Command, Detail},

@@ -19,7 +19,10 @@ use self::{
     host::{Keyspace, SingleKey},
     work::ScriptWork,
 };
-use super::requests::{Requests, key_of, refused};
+use super::{
+    errors::refused,
+    requests::{Requests, key_of},
+};
 use crate::{
     coordinator::{Command, Ttl},
     frontend::ApiError,

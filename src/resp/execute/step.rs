@@ -5,7 +5,8 @@ use std::sync::Arc;
 use super::{
     access_set::{AccessSet, Order},
     blocking::Blocked,
-    requests::{Form, Requests, refused, update_of},
+    errors::refused,
+    requests::{Form, Requests, update_of},
     scripts::ScriptStep,
     transactions::{Item, Transaction, Watched},
 };

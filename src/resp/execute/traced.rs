@@ -3,7 +3,7 @@
 
 use std::{pin::pin, sync::Arc};
 
-use super::requests::{Requests, is_unknown};
+use super::{errors::is_unknown, requests::Requests};
 use crate::{
     clock::BoxFuture,
     frontend::{RequestGuard, request_guard::within_span},

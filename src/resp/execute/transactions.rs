@@ -11,6 +11,7 @@
 //!   `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
 //! - `deletes`: commits a script that deletes very many keys.
+//! - `watch_checks`: reads watched keys without a value again. `own_flush`: keeps them across a flush of their connection.
 
 mod attempt;
 mod deletes;
@@ -20,6 +21,7 @@ mod group;
 mod jobs;
 mod long_run;
 mod outbox;
+mod own_flush;
 pub(super) mod path;
 mod retries;
 pub(super) mod run;
@@ -27,6 +29,7 @@ mod schedule;
 pub(in crate::resp) mod scheduler;
 mod sequencer;
 mod unfinished;
+mod watch_checks;
 
 use std::sync::Arc;
 
@@ -35,8 +38,9 @@ use futures_util::future::join_all;
 use self::path::{KeyGroups, Path};
 use super::{
     absent_watches::State,
+    errors::refused,
     reply_order::ReplyPlace,
-    requests::{Form, Requests, refused},
+    requests::{Form, Requests},
     scripts::ScriptStep,
 };
 use crate::{

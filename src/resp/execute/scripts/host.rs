@@ -22,10 +22,8 @@ use crate::{
             table,
         },
         execute::{
-            about, pending_keys,
-            requests::{key_of, refused},
-            transaction_limits::MESSAGE_BYTES_MAX,
-            workspace::Workspace,
+            about, errors::refused, pending_keys, requests::key_of,
+            transaction_limits::MESSAGE_BYTES_MAX, workspace::Workspace,
         },
         scripts::lua::Host,
         wire::{

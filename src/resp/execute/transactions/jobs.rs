@@ -20,8 +20,7 @@ use crate::{
     frontend::ApiError,
     resp::{
         execute::{
-            requests::{Requests, may_be_applied},
-            transaction_limits::SCHEDULED_KEYS_MAX,
+            errors::may_be_applied, requests::Requests, transaction_limits::SCHEDULED_KEYS_MAX,
         },
         wire::fault::Fault,
     },

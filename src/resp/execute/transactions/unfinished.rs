@@ -4,7 +4,7 @@ use super::run::Results;
 use crate::{
     coordinator::{NotStored, transaction::Setback},
     frontend::ApiError,
-    resp::{execute::requests::refused, wire::fault::Fault},
+    resp::{execute::errors::refused, wire::fault::Fault},
 };
 
 /// Why an attempt has not completed.

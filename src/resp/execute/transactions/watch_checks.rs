@@ -7,11 +7,12 @@ use std::{sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
-use super::{absent_watches::State, requests::Requests};
 use crate::{
     frontend::{ApiError, RequestGuard},
     key::Key,
-    resp::execute::transaction_limits::CONCURRENT_REQUESTS,
+    resp::execute::{
+        absent_watches::State, requests::Requests, transaction_limits::CONCURRENT_REQUESTS,
+    },
 };
 
 /// The pause before each background check.

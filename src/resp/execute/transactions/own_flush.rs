@@ -4,17 +4,21 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use super::{absent_watches::State, requests::Requests};
 use crate::{
     coordinator::{Command, CommandResult},
     key::Key,
-    resp::execute::transaction_limits::CONCURRENT_REQUESTS,
+    resp::execute::{
+        absent_watches::State, requests::Requests, transaction_limits::CONCURRENT_REQUESTS,
+    },
     sync::lock,
 };
 
 impl Requests {
     /// Executes a flush. As in Redis, it does not change the connection's watched keys that have had no value since WATCH.
-    pub(super) async fn keeping_absent_watches<T>(&self, flush: impl Future<Output = T>) -> T {
+    pub(in crate::resp::execute) async fn keeping_absent_watches<T>(
+        &self,
+        flush: impl Future<Output = T>,
+    ) -> T {
         let began_millis = self.route.guard.coordinator.now_millis();
         let mut unchanged = Vec::new();
         for (key, state, done) in self
