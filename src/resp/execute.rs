@@ -2,25 +2,26 @@
 //!
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
 //!   `batches`: executes commands of a pipeline together. `pipelines`: commits commands of a pipeline together.
-//! - `requests`, `many`, `cluster`, `about`: commands on one key, on several keys, on the cluster, and about the node.
+//! - `requests`, `multi_key`, `cluster`, `node_commands`: commands on one key, on several keys, on the cluster, and about
+//!   the node.
 //! - `errors`: the error replies to failed requests.
 //! - `single_owner`: commands on keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
-//!   `pending_keys`: the keys that a script has created or deleted. `turnaround`: how soon a client sends its next one.
+//!   `pending_keys`: the keys that a script has created or deleted. `think_time`: how soon a client sends its next one.
 //!   `transaction_limits`: their limits.
 //! - `absent_watches`: watched keys that had no value.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
 
-pub(super) mod about;
 mod absent_watches;
 pub(super) mod access_set;
 mod batches;
 pub(super) mod blocking;
 mod cluster;
 pub(super) mod errors;
-pub(super) mod many;
+pub(super) mod multi_key;
+pub(super) mod node_commands;
 mod pending_keys;
 mod pipelines;
 pub(super) mod remote;
@@ -30,8 +31,8 @@ pub(super) mod requests;
 pub(super) mod scripts;
 pub(super) mod single_owner;
 pub(super) mod step;
+mod think_time;
 pub(super) mod traced;
 pub(super) mod transaction_limits;
 pub(super) mod transactions;
-mod turnaround;
 mod workspace;

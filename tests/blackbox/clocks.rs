@@ -16,7 +16,7 @@ use tokio::{io::BufStream, net::TcpStream};
 use crate::{
     harness::{
         PATIENCE,
-        daytime::{SteppedClock, nodes},
+        controlled_clocks::{SteppedClock, nodes},
         http, inside,
         node::client_of,
         until,

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::harness::{
     Cluster, Options, PATIENCE,
     callers::{PUSHBACK, callers, clients, refusals_while_peers_are_frozen},
-    lookout::MemberMonitor,
+    member_monitor::MemberMonitor,
     until,
 };
 
@@ -48,9 +48,9 @@ async fn requests_above_the_limit_are_shed_and_counted_and_the_others_are_served
     let options = Options::default().setting("server.limits.max_concurrent_requests", LIMIT);
     let cluster = Cluster::start(3, options).await;
     let clients = clients(&cluster, EXCESS * LIMIT).await;
-    let lookout = MemberMonitor::start(&cluster);
+    let monitor = MemberMonitor::start(&cluster);
     let seen = callers(&clients, EXCESS * LIMIT, ANSWERED).await;
-    lookout.finish().await;
+    monitor.finish().await;
     assert!(seen.other.is_empty(), "{:?}", seen.other);
     assert!(seen.admitted.len() >= ANSWERED && !seen.shed.is_empty());
     let counted = cluster[0].shed("concurrency").await;

@@ -7,7 +7,7 @@ use shard_cache_client::{CallOptions, Ttl};
 
 use crate::harness::{
     Cluster, Options,
-    hermit::{BOOTSTRAP, wait_until_one_is_alone},
+    bootstrap_wait::{BOOTSTRAP, wait_until_one_is_alone},
     load::{Load, LoadOptions, read_back, some},
 };
 

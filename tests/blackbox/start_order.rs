@@ -9,7 +9,7 @@ use shard_cache_launcher::free_port;
 
 use crate::harness::{
     Cluster, LaunchOptions, NodeProcess,
-    hermit::{BOOTSTRAP, wait_until_one_is_alone},
+    bootstrap_wait::{BOOTSTRAP, wait_until_one_is_alone},
 };
 
 #[tokio::test]

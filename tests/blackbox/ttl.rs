@@ -7,7 +7,7 @@ use shard_cache_proto::cache::{self, SetRequest, cache_service_client::CacheServ
 use tonic::Code;
 
 use crate::harness::{
-    Cluster, Options, PATIENCE, daytime::three_nodes, http, node::client_of, until,
+    Cluster, Options, PATIENCE, controlled_clocks::three_nodes, http, node::client_of, until,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -15,7 +15,7 @@ const HOUR: Duration = Duration::from_secs(3600);
 /// Checks the expiry to the millisecond, which is possible because the test controls the clock.
 #[tokio::test]
 async fn a_value_is_served_until_it_expires_and_not_afterwards() {
-    let (nodes, daytime) = three_nodes().await;
+    let (nodes, wall_clock) = three_nodes().await;
     let mut clients = Vec::new();
     for node in &nodes {
         clients.push(client_of(node).await);
@@ -33,9 +33,9 @@ async fn a_value_is_served_until_it_expires_and_not_afterwards() {
     };
     let millisecond = Duration::from_millis(1);
     assert_eq!(left().await, BTreeSet::from([Some(HOUR)]));
-    daytime.forward(HOUR - millisecond);
+    wall_clock.forward(HOUR - millisecond);
     assert_eq!(left().await, BTreeSet::from([Some(millisecond)]));
-    daytime.forward(millisecond);
+    wall_clock.forward(millisecond);
     assert_eq!(left().await, BTreeSet::from([None]));
 
     until("it is removed from every store", PATIENCE, async || {

@@ -16,7 +16,7 @@ use tonic::Code;
 
 use crate::harness::{
     LaunchOptions, PATIENCE,
-    hermit::BOOTSTRAP,
+    bootstrap_wait::BOOTSTRAP,
     met, until,
     wire::{Wire, framed},
 };

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::harness::{
     Cluster, Options, PATIENCE,
     callers::{callers_until, clients},
-    lookout::MemberMonitor,
+    member_monitor::MemberMonitor,
     met,
     shedding::pressure,
     until,
@@ -25,7 +25,7 @@ async fn an_overloaded_node_sheds_load_and_is_not_marked_as_down() {
         .setting("server.limits.cpu_window", "1s");
     let cluster = Cluster::start(3, options).await;
     let clients = clients(&cluster, CALLERS).await;
-    let lookout = MemberMonitor::start(&cluster);
+    let monitor = MemberMonitor::start(&cluster);
     let begun = Instant::now();
     let sheds = until("a node sheds", PATIENCE, async || {
         met(cluster[0].shed("cpu").await > 0, "nothing is shed")
@@ -33,7 +33,7 @@ async fn an_overloaded_node_sheds_load_and_is_not_marked_as_down() {
     let seen = callers_until(&clients, CALLERS, sheds).await;
     assert!(seen.other.is_empty(), "{:?}", seen.other);
     let engaged = begun.elapsed();
-    let looks = lookout.finish().await;
+    let looks = monitor.finish().await;
 
     let begun = Instant::now();
     until("nothing is shed", PATIENCE, async || {

@@ -13,7 +13,7 @@ use crate::{
     resp::{
         commands::command::Keys,
         execute::{
-            many,
+            multi_key,
             requests::Route,
             single_owner::{first_key, write_reply},
             step::Step,
@@ -135,7 +135,7 @@ fn read(
         Step::Each(database, keys @ Keys::Exist(_), caller) => {
             let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match route.transact_as_single_owner(owner, &transaction)? {
-                Reply::Array(replies) => Some(many::reply_of(keys, replies)),
+                Reply::Array(replies) => Some(multi_key::reply_of(keys, replies)),
                 reply => Some(reply),
             }
         }

@@ -12,7 +12,7 @@ use crate::{
         commands::{call::Call, command::Keys, entry::Caller},
         execute::{
             access_set::{AccessSet, Order},
-            many::CONCURRENT_MAX,
+            multi_key::CONCURRENT_MAX,
             requests::Route,
             single_owner::first_key,
             step::Step,

@@ -37,9 +37,9 @@ use crate::{
         },
         discovery::Routes,
         execute::{
-            about,
             blocking::Blocked,
             errors::refused,
+            node_commands,
             requests::{Form, isolation, key_of, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
@@ -292,9 +292,11 @@ impl Session {
                 self.ends_batch |= matches!(question, Question::SetEvents(_));
                 Step::Ask(self.database, question)
             }
-            ParsedCommand::Node(question) => {
-                Step::Answer(about::answer(&self.port, Some(&self.client), question))
-            }
+            ParsedCommand::Node(question) => Step::Answer(node_commands::answer(
+                &self.port,
+                Some(&self.client),
+                question,
+            )),
             ParsedCommand::Discovery(it) => {
                 Step::Answer(crate::resp::discovery::answer(it, &self.port, &self.client))
             }
@@ -497,7 +499,7 @@ impl Session {
         }
         self.protocol = protocol.unwrap_or(self.protocol);
         self.client.set_protocol(self.protocol);
-        about::hello(self.protocol, &self.port, &self.client)
+        node_commands::hello(self.protocol, &self.port, &self.client)
     }
 
     fn watch(&mut self, names: Vec<Bytes>) -> Result<Step, ApiError> {

@@ -3,7 +3,7 @@
 
 use super::{
     errors::{is_unavailable, is_unknown},
-    many,
+    multi_key,
     requests::{Form, Requests, Route, checked},
     step::Step,
     transactions::{Item, Transaction},
@@ -122,7 +122,7 @@ impl Requests {
                 let mut replies = replies.into_iter();
                 let reply_of = |(step, count): (&Step, usize)| match step {
                     Step::Each(_, keys, _) => {
-                        many::reply_of(keys, replies.by_ref().take(count).collect())
+                        multi_key::reply_of(keys, replies.by_ref().take(count).collect())
                     }
                     _ => replies.next().unwrap_or(Reply::Null),
                 };

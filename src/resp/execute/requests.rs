@@ -11,7 +11,7 @@ use super::{
     absent_watches::AbsentWatches,
     errors::{is_leased, refused},
     reply_order::{ReplyPlace, SentReplies},
-    turnaround::Turnaround,
+    think_time::ThinkTime,
 };
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -130,7 +130,7 @@ pub(in crate::resp) struct Route {
     /// Number of MGETs since the last one with large values. At most this many MGETs start together, because their values use
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
-    pub(super) turnaround: Turnaround,
+    pub(super) think_time: ThinkTime,
     /// The port of the client.
     pub(super) port_kind: PortKind,
 }
@@ -150,7 +150,7 @@ impl Route {
             absent_watches: AbsentWatches::default(),
             sent_replies: Arc::default(),
             small_multi_gets: AtomicUsize::new(0),
-            turnaround: Turnaround::default(),
+            think_time: ThinkTime::default(),
         })
     }
 
@@ -205,7 +205,7 @@ impl Requests {
             absent_watches: self.route.absent_watches.clone(),
             sent_replies: Arc::clone(&self.route.sent_replies),
             small_multi_gets: AtomicUsize::new(0),
-            turnaround: Turnaround::default(),
+            think_time: ThinkTime::default(),
         };
         Self {
             arrived: route.guard.clock.monotonic(),

@@ -23,7 +23,7 @@ use crate::{
             entry::{Caller, Context, Entry},
         },
         execute::{
-            many,
+            multi_key,
             requests::Route,
             step::Step,
             transactions::{Item, Transaction},
@@ -144,7 +144,7 @@ fn execute_rare(
             }
             let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match requests.transact(|owner| route.transact_as_single_owner(owner, &transaction))? {
-                Reply::Array(replies) => Some(many::reply_of(keys, replies)),
+                Reply::Array(replies) => Some(multi_key::reply_of(keys, replies)),
                 reply => Some(reply),
             }
         }

@@ -10,31 +10,31 @@
 //! - `relay`: a UDP and TCP proxy that can simulate a network partition.
 //! - `zones`: clusters with several zones.
 //! - `inside`: a node in the test's process.
-//! - `daytime`: nodes whose wall clock the test controls.
+//! - `controlled_clocks`: nodes whose wall clock the test controls.
 //! - `http`: a minimal HTTP/1.1 client.
 //! - `wire`: gRPC calls as raw bytes.
 //! - `collector`: a trace collector.
 //! - `exporting`: load on nodes that export every span.
 //! - `gossip`: waits until gossip has spread.
-//! - `hermit`: waits until a node has formed a ring of its own.
-//! - `lookout`: checks that no node is declared down.
+//! - `bootstrap_wait`: waits until a node has formed a ring of its own.
+//! - `member_monitor`: checks that no node is declared down.
 //! - `files`: temporary files.
 //! - `group`: ends all started processes when the test process ends.
 
+pub(crate) mod bootstrap_wait;
 pub(crate) mod callers;
 pub(crate) mod cluster;
 pub(crate) mod collector;
 pub(crate) mod command;
-pub(crate) mod daytime;
+pub(crate) mod controlled_clocks;
 pub(crate) mod exporting;
 pub(crate) mod files;
 pub(crate) mod gossip;
 pub(crate) mod group;
-pub(crate) mod hermit;
 pub(crate) mod http;
 pub(crate) mod inside;
 pub(crate) mod load;
-pub(crate) mod lookout;
+pub(crate) mod member_monitor;
 pub(crate) mod node;
 pub(crate) mod relay;
 pub(crate) mod shedding;

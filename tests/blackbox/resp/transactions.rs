@@ -11,7 +11,7 @@ use tokio::net::TcpStream;
 use super::Connection;
 use crate::harness::{
     Cluster, PATIENCE,
-    daytime::{self, StoppableClock},
+    controlled_clocks::{self, StoppableClock},
     inside, until,
 };
 
@@ -131,7 +131,7 @@ async fn a_script_scans_and_deletes_more_keys_than_one_transaction_blocks() {
         ("server.resp.script_timeout", "5s"),
     ]);
     let clock = Arc::new(StoppableClock::default());
-    let node = daytime::start(config, Arc::<StoppableClock>::clone(&clock)).await;
+    let node = controlled_clocks::start(config, Arc::<StoppableClock>::clone(&clock)).await;
     until("the node is ready", PATIENCE, async || {
         let health = node.queries().health();
         health.is_ready().then_some(()).ok_or(health.reason)

@@ -22,7 +22,7 @@ use crate::{
             table,
         },
         execute::{
-            about, errors::refused, pending_keys, requests::key_of,
+            errors::refused, node_commands, pending_keys, requests::key_of,
             transaction_limits::MESSAGE_BYTES_MAX, workspace::Workspace,
         },
         scripts::lua::Host,
@@ -128,7 +128,7 @@ impl Host for SingleKey {
                 reply
             }
             Ok(ParsedCommand::Node(About::Time)) => {
-                about::time(self.entry.now_millis().cast_unsigned())
+                node_commands::time(self.entry.now_millis().cast_unsigned())
             }
             Ok(_) => {
                 self.needs_more = true;
@@ -266,9 +266,9 @@ impl Host for Keyspace {
                 }
             }
             Ok(ParsedCommand::Node(About::Time)) => {
-                about::time(self.state.workspace.system_millis())
+                node_commands::time(self.state.workspace.system_millis())
             }
-            Ok(ParsedCommand::Node(question)) => about::answer(&self.port, None, question),
+            Ok(ParsedCommand::Node(question)) => node_commands::answer(&self.port, None, question),
             Ok(ParsedCommand::Session(SessionCommand::Select(database))) => {
                 self.database = database;
                 OK

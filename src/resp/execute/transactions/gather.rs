@@ -27,7 +27,7 @@ impl Gathering {
         Self {
             began: route.guard.clock.monotonic(),
             clients: prompt
-                .map(|(route, turnaround)| (Arc::clone(route), turnaround))
+                .map(|(route, think_time)| (Arc::clone(route), think_time))
                 .collect(),
         }
     }
@@ -43,7 +43,7 @@ impl Gathering {
         let returned = async {
             loop {
                 let arrival = route.port.transactions.arrivals.notified();
-                if self.clients.iter().all(|it| it.0.turnaround.has_returned()) {
+                if self.clients.iter().all(|it| it.0.think_time.has_returned()) {
                     return;
                 }
                 arrival.await;

@@ -45,7 +45,7 @@ pub(super) struct Job {
     /// Whether it has returned to the schedule after a conflict.
     pub(super) is_rescheduled: bool,
     /// How long after its last reply the client has sent it. `None` for a forward.
-    turnaround: Option<Duration>,
+    think_time: Option<Duration>,
     /// How often it has been forwarded. `None` if this node has to execute it.
     pub(super) forwards: Option<u32>,
     /// The sequencers that have failed to execute it.
@@ -74,10 +74,10 @@ impl Job {
                 .any(|it| requests.route.notes_reads(&it.transaction));
         Self {
             forwards: (!is_alone && part.forward.is_none()).then_some(0),
-            turnaround: part.forward.is_none().then(|| {
+            think_time: part.forward.is_none().then(|| {
                 requests
                     .route
-                    .turnaround
+                    .think_time
                     .note_request(requests.route.guard.clock.monotonic())
             }),
             _counted: coordinator.count_waiting(),
@@ -108,7 +108,7 @@ impl Job {
         match (self.recipient, results) {
             (Recipient::Client(client), PartResults::Client(results)) => {
                 let route = &self.requests.route;
-                route.turnaround.note_reply(route.guard.clock.monotonic());
+                route.think_time.note_reply(route.guard.clock.monotonic());
                 drop(client.send(results));
             }
             (Recipient::Origin(answer), PartResults::Forward(outcome)) => answer(outcome),
@@ -222,7 +222,7 @@ impl Busy {
             .for_each(Job::forward);
         let clients = jobs
             .iter()
-            .filter_map(|it| Some((&it.requests.route, it.turnaround?)));
+            .filter_map(|it| Some((&it.requests.route, it.think_time?)));
         let (gathering, is_shared) = (
             Gathering::begin(&self.requests.route, clients),
             jobs.len() > 1,

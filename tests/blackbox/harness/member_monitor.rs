@@ -61,7 +61,7 @@ impl MemberMonitor {
     pub(crate) async fn finish(mut self) -> usize {
         self.stop.store(true, Ordering::Relaxed);
         let ended = self.monitors.join_next().await.expect("one task");
-        let (looks, problems) = ended.expect("the lookout does not panic");
+        let (looks, problems) = ended.expect("the monitor does not panic");
         assert!(problems.is_empty(), "{problems:?}");
         looks
     }

@@ -9,10 +9,10 @@ pub(crate) const BOOTSTRAP: (&str, &str) = ("cluster.bootstrap_wait", "100ms");
 
 /// Starts a node that may form a ring of its own, and waits until it has done so.
 pub(crate) async fn wait_until_one_is_alone() {
-    let hermit = LaunchOptions::new("hermit", 1).setting(BOOTSTRAP.0, BOOTSTRAP.1);
-    let hermit = hermit.start().await;
+    let unrelated = LaunchOptions::new("unrelated", 1).setting(BOOTSTRAP.0, BOOTSTRAP.1);
+    let unrelated = unrelated.start().await;
     until("a node forms its own ring", PATIENCE, async || {
-        let health = hermit.health().await?;
+        let health = unrelated.health().await?;
         met(health["status"] == "ok", health)
     })
     .await;

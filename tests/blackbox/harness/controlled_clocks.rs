@@ -176,9 +176,9 @@ pub(crate) async fn start(config: Config, clock: Arc<dyn Clock>) -> Node {
 
 /// Starts three nodes that share a clock, and waits until each is ready and knows all three.
 pub(crate) async fn three_nodes() -> (Vec<Node>, Arc<ManualWallClock>) {
-    let daytime = Arc::new(ManualWallClock::new());
-    let clock = Arc::clone(&daytime) as Arc<dyn Clock>;
-    (nodes([&clock, &clock, &clock]).await, daytime)
+    let wall_clock = Arc::new(ManualWallClock::new());
+    let clock = Arc::clone(&wall_clock) as Arc<dyn Clock>;
+    (nodes([&clock, &clock, &clock]).await, wall_clock)
 }
 
 /// Starts three nodes with a clock each, and waits until each is ready and knows all three.

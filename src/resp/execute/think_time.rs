@@ -9,9 +9,9 @@ use crate::clock::Monotonic;
 
 /// When a connection got the reply to a transaction, in microseconds. 0 if it has sent another one since.
 #[derive(Default)]
-pub(super) struct Turnaround(AtomicU64);
+pub(super) struct ThinkTime(AtomicU64);
 
-impl Turnaround {
+impl ThinkTime {
     pub(super) fn note_reply(&self, now: Monotonic) {
         self.0
             .store(u64::try_from(now.as_micros()).unwrap_or(u64::MAX), Relaxed);
