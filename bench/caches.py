@@ -4,16 +4,15 @@ import contextlib
 import dataclasses
 import getpass
 import itertools
-import pathlib
 import shutil
 import socket
 import subprocess
 import sys
 import tempfile
 import time
-import urllib.request
 from collections.abc import Iterable, Iterator, Sequence
 
+import launcher
 from nodes import local_nodes
 
 MIB = 1 << 20
@@ -102,9 +101,7 @@ class Server:
 
     def entries(self) -> int:
         if self.name == NODE:
-            url = f"http://127.0.0.1:{self.http_port}/metrics"
-            with urllib.request.urlopen(url, timeout=TIMEOUT_SECONDS) as response:
-                return number_after(b"\nshardcache_entries ", response.read())
+            return int(launcher.scrape(f"127.0.0.1:{self.http_port}").total("entries"))
         if self.name in (REDIS, VALKEY):
             return number_after(b":", self.exchange(b"DBSIZE\r\n"))
         return number_after(b"STAT curr_items ", self.exchange(b"stats\r\n"))
@@ -117,7 +114,7 @@ class Server:
 
 
 def resident_bytes(pids: Sequence[int]) -> int:
-    return sum(number_after(b"VmRSS:", pathlib.Path(f"/proc/{pid}/status").read_bytes()) * 1024 for pid in pids)
+    return sum(map(launcher.memory_bytes, pids))
 
 
 def stable_resident_bytes(name: str, pids: Sequence[int]) -> int:

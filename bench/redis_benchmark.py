@@ -1,7 +1,5 @@
 """Pipelined loads from `redis-benchmark`, and the CPU time that nodes need for them."""
 
-import contextlib
-import pathlib
 import subprocess
 from collections.abc import Iterable, Sequence
 
@@ -27,12 +25,7 @@ def rate(port: int, command: Command, requests: int, keys: int) -> float:
 
 
 def cpu_seconds(nodes: Iterable[launcher.Node]) -> float:
-    nanoseconds = 0
-    for task in (task for node in nodes for task in pathlib.Path(f"/proc/{node.process.pid}/task").iterdir()):
-        # The thread may have ended.
-        with contextlib.suppress(OSError):
-            nanoseconds += int((task / "schedstat").read_text().split()[0])
-    return nanoseconds / 1e9
+    return launcher.cpu_seconds(*(node.process.pid for node in nodes))
 
 
 def cpu_ratios(old: Sequence[launcher.Node], new: Sequence[launcher.Node], command: Command, pairs: int) -> list[float]:

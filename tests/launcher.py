@@ -1,17 +1,21 @@
-"""Starts nodes on free ports of 127.0.0.1, in a temporary directory. The nodes end when the `with` block ends."""
+"""Starts nodes on free ports of 127.0.0.1, and reads their metrics, CPU time and memory.
+
+The nodes run in a temporary directory, and end when the `with` block ends.
+"""
 
 import contextlib
 import dataclasses
 import json
 import os
 import pathlib
+import re
 import signal
 import subprocess
 import tempfile
 import time
 import urllib.error
 import urllib.request
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 
 # Long enough for unoptimised nodes on a busy machine.
 START_SECONDS = 300
@@ -22,6 +26,47 @@ Binary = str | pathlib.Path
 def without_settings() -> dict[str, str]:
     """The environment without variables that configure a node."""
     return {name: text for name, text in os.environ.items() if not name.startswith(("SHARD_CACHE", "OTEL_"))}
+
+
+def until(what: str, holds: Callable[[], object], seconds: float = START_SECONDS, *, pause: float = 0.05) -> None:
+    """Calls `holds` every `pause` seconds until its result is true. Raises TimeoutError after `seconds`."""
+    deadline = time.monotonic() + seconds
+    while not holds():
+        if time.monotonic() > deadline:
+            raise TimeoutError(f"not within {seconds} s: {what}")
+        time.sleep(pause)
+
+
+def cpu_seconds(*pids: int) -> float:
+    """The CPU time of these processes, including that of threads that have ended."""
+    # The id that clock_getcpuclockid(3) returns on Linux.
+    return sum(time.clock_gettime(~pid << 3 | 2) for pid in pids)
+
+
+def memory_bytes(pid: int, field: str = "VmRSS") -> int:
+    """The resident memory of a process. The field `VmHWM` gives its peak."""
+    return int(pathlib.Path(f"/proc/{pid}/status").read_text().partition(f"{field}:")[2].split()[0]) * 1024
+
+
+@dataclasses.dataclass(frozen=True)
+class Metrics:
+    """One scrape of a node."""
+
+    text: str
+
+    def total(self, name: str, *labels: str) -> float:
+        """The sum of the series with these labels, such as `reason="stopped"`. Raises KeyError for an unknown metric."""
+        series = re.findall(rf"^shardcache_{name}(\{{.*\}})? (\S+)$", self.text, re.MULTILINE)
+        if not series and f"# TYPE shardcache_{name} " not in self.text:
+            raise KeyError(f"no metric {name}")
+        return sum(float(value) for found, value in series if all(it in found for it in labels))
+
+
+def scrape(address: str) -> Metrics:
+    """Reads the metrics at the HTTP address HOST:PORT."""
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    with opener.open(f"http://{address}/metrics", timeout=COMMAND_SECONDS) as response:
+        return Metrics(response.read().decode())
 
 
 @dataclasses.dataclass(frozen=True)
@@ -39,6 +84,10 @@ class Node:
         """The address for gRPC and Redis clients."""
         host, _, port = self.addresses["grpc"].rpartition(":")
         return host, int(port)
+
+    def metric(self, name: str, *labels: str) -> float:
+        """Scrapes the node, and returns `Metrics.total`."""
+        return scrape(self.addresses["http"]).total(name, *labels)
 
     def await_ready(self) -> None:
         deadline, reason = time.monotonic() + START_SECONDS, ""

@@ -16,7 +16,6 @@ import resource
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Callable, Iterable
 
 sys.dont_write_bytecode = True
@@ -43,12 +42,6 @@ def execute(node: launcher.Node, commands: Iterable[Command], batch: int = BATCH
     if errors := [reply for reply in replies if reply.kind == b"-"]:
         raise ValueError(f"{len(errors)} commands failed: {errors[0]}")
     return replies
-
-
-def metric(node: launcher.Node, name: str) -> float:
-    with urllib.request.urlopen(f"http://{node.addresses['http']}/metrics", timeout=wire.ANSWER_SECONDS) as response:
-        lines = response.read().decode().splitlines()
-    return sum(float(line.split()[-1]) for line in lines if line.startswith(f"shardcache_{name}"))
 
 
 class Scenario:
@@ -78,8 +71,7 @@ class Scenario:
         return sum(reply.data == b"%200d" % number for number, reply in enumerate(replies))
 
     def note_peak(self, node: launcher.Node) -> None:
-        status = pathlib.Path(f"/proc/{node.process.pid}/status").read_text()
-        self.peak_bytes = max(self.peak_bytes, int(status.partition("VmHWM:")[2].split()[0]) * 1024)
+        self.peak_bytes = max(self.peak_bytes, launcher.memory_bytes(node.process.pid, "VmHWM"))
 
     def fill(self) -> None:
         self.await_settled(self.nodes[0])
@@ -88,7 +80,7 @@ class Scenario:
         writes = ((b"HSET", b"catalogue", *(b"%016d" % it for it in some for _ in "nv")) for some in fields)
         execute(self.nodes[0], writes, 1)
         execute(self.nodes[0], [(b"RPUSH", b"backlog", *[PAGE] * 250)] * 100, 1)
-        while (room := FILL_SHARE * self.limit - max(metric(node, "memory_used_bytes") for node in self.nodes)) > 0:
+        while (room := FILL_SHARE * self.limit - max(node.metric("memory_used_bytes") for node in self.nodes)) > 0:
             self.add_pages(max(int(room) // len(PAGE) // 2, 100))
 
     def back_up(self, node: launcher.Node) -> None:
@@ -152,7 +144,7 @@ class Scenario:
             steps |= {"the loss of a node": self.lose_node, "a rolling restart": self.restart_all}
         for name, step in steps.items():
             step()
-            hot, evictions = self.hot_keys(), sum(metric(node, "evictions_total") for node in self.nodes)
+            hot, evictions = self.hot_keys(), sum(node.metric("evictions_total") for node in self.nodes)
             self.check(f"after {name}, {hot} of {HOT_KEYS} hot keys remain ({evictions:.0f} evictions)",
                        holds=hot >= HOT_SHARE_MIN * HOT_KEYS)
             for node in self.nodes:

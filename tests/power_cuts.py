@@ -17,7 +17,6 @@ import json
 import os
 import pathlib
 import random
-import re
 import shutil
 import signal
 import socket
@@ -29,11 +28,12 @@ import threading
 import time
 import urllib.request
 import uuid
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 sys.dont_write_bytecode = True
 sys.path.insert(0, str(pathlib.Path(__file__).resolve().parent / "redis"))
 
+import launcher  # noqa: E402
 import wire  # noqa: E402
 
 IMAGE = os.environ.get("SHARD_CACHE_IMAGE", "shard-cache:latest")
@@ -57,17 +57,6 @@ def run(*command: str | pathlib.Path) -> str:
     if done.returncode != 0:
         raise RuntimeError(f"{' '.join(map(str, command))} exited with {done.returncode}: {done.stderr.strip()}")
     return done.stdout.strip()
-
-
-def until(what: str, holds: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + RETURN_SECONDS
-    while True:
-        with contextlib.suppress(OSError):
-            if holds():
-                return
-        if time.monotonic() > deadline:
-            raise RuntimeError(f"waited {RETURN_SECONDS} s in vain until {what}")
-        time.sleep(0.1)
 
 
 class Machine:
@@ -110,11 +99,11 @@ class Machine:
         with opener.open(f"http://{self.address}:{HTTP_PORT}{path}", timeout=10) as response:
             return str(response.read().decode())
 
-    def metric(self, series: str) -> float:
-        found = re.search(rf"^shardcache_{re.escape(series)} (\S+)$", self.get("/metrics"), re.MULTILINE)
-        if found is None:
-            raise RuntimeError(f"{self.name} has no metric {series}")
-        return float(found[1])
+    def is_healthy(self) -> bool:
+        try:
+            return bool(json.loads(self.get("/health"))["status"] == "ok")
+        except OSError:
+            return False
 
 
 @dataclasses.dataclass(frozen=True)
@@ -169,14 +158,14 @@ def read(machine: Machine, keys: list[bytes]) -> dict[bytes, bytes | None]:
         return len(found) == len(keys)
 
     with connection.socket:
-        until("all keys are readable", has_all)
+        launcher.until("all keys are readable", has_all, RETURN_SECONDS)
     return found
 
 
 def start(machines: list[Machine]) -> None:
     for machine in random.sample(machines, len(machines)):
         machine.switch_on()
-    until("all nodes are healthy", lambda: all(json.loads(it.get("/health"))["status"] == "ok" for it in machines))
+    launcher.until("all nodes are healthy", lambda: all(it.is_healthy() for it in machines), RETURN_SECONDS)
 
 
 def write_until_power_cut(machines: list[Machine], number: int, keys: list[bytes]) -> list[Writer]:
@@ -184,7 +173,8 @@ def write_until_power_cut(machines: list[Machine], number: int, keys: list[bytes
     writers = [Writer(it, f"{number}-{place}", keys[place::len(machines)]) for place, it in enumerate(machines)]
     for writer in writers:
         writer.start()
-    until("each node has acknowledged writes", lambda: all(len(it.acknowledged) > 1000 for it in writers))
+    launcher.until("each node has acknowledged writes", lambda: all(len(it.acknowledged) > 1000 for it in writers),
+                   RETURN_SECONDS)
     time.sleep(UNDONE_SECONDS_MAX + random.random())
     run("docker", "pause", *(it.name for it in machines))
     for machine in machines:
@@ -215,9 +205,10 @@ def one_round(machines: list[Machine], number: int, values: dict[bytes, bytes | 
     if ages and (sync == "batch" or max(ages) > UNDONE_SECONDS_MAX):
         raise RuntimeError("acknowledged writes were undone")
     for machine in machines:
-        if machine.metric('persistence_start{memory="successor",reason="power_loss"}') != 1:
+        metrics = launcher.scrape(f"{machine.address}:{HTTP_PORT}")
+        if metrics.total("persistence_start", 'memory="successor"', 'reason="power_loss"') != 1:
             raise RuntimeError(f"{machine.name} did not start as a successor")
-        if machine.metric("slots_lost_total") > 0:
+        if metrics.total("slots_lost_total") > 0:
             raise RuntimeError(f"{machine.name} has declared slots lost")
     # A write that is on only one disk may still take effect, so later rounds leave its key alone.
     values.clear()
@@ -237,7 +228,7 @@ def cluster(sync: str) -> Iterator[list[Machine]]:
         try:
             start(machines)
             yield machines
-        except RuntimeError:
+        except (RuntimeError, TimeoutError):
             for machine in machines:
                 subprocess.run(["docker", "logs", "--tail=20", machine.name], check=False)
             raise
@@ -258,7 +249,7 @@ def main() -> int:
                 undone = sum(one_round(machines, number, values) for number in range(1, cuts + 1))
             if sync == "second" and undone == 0:
                 raise RuntimeError("no write was undone, so the power cuts have not discarded unsynced pages")
-    except RuntimeError as error:
+    except (RuntimeError, TimeoutError) as error:
         print(f"failed: {error}", file=sys.stderr)
         return 1
     print(f"passed: the cluster came back by itself after {cuts} power cuts with each policy")

@@ -4,12 +4,9 @@ import contextlib
 import dataclasses
 import io
 import pathlib
-import re
 import subprocess
 import tarfile
 import tempfile
-import time
-import urllib.request
 from collections.abc import Callable, Sequence
 
 import launcher
@@ -26,18 +23,6 @@ QUOTA_MICROS_MIN = 1000
 
 
 @dataclasses.dataclass(frozen=True)
-class Metrics:
-    """One scrape of a node."""
-
-    text: str
-
-    def total(self, name: str, label: str = "") -> float:
-        """The sum of all series of a metric whose labels contain `label`."""
-        series = re.findall(rf"^shardcache_{name}(\{{.*\}})? (\S+)$", self.text, re.MULTILINE)
-        return sum(float(value) for labels, value in series if label in labels)
-
-
-@dataclasses.dataclass(frozen=True)
 class Member:
     """A running node. In a container, `pid` is not that of `node.process`."""
 
@@ -45,12 +30,10 @@ class Member:
     pid: int
 
     def cpu_seconds(self) -> float:
-        # The id that clock_getcpuclockid(3) returns on Linux.
-        return time.clock_gettime(~self.pid << 3 | 2)
+        return launcher.cpu_seconds(self.pid)
 
-    def metrics(self) -> Metrics:
-        with urllib.request.urlopen(f"http://{self.node.addresses['http']}/metrics", timeout=WAIT_SECONDS) as response:
-            return Metrics(response.read().decode())
+    def metrics(self) -> launcher.Metrics:
+        return launcher.scrape(self.node.addresses["http"])
 
 
 def cpu_seconds(members: Sequence[Member]) -> float:
@@ -58,11 +41,8 @@ def cpu_seconds(members: Sequence[Member]) -> float:
 
 
 def wait_until(what: str, is_reached: Callable[[], bool], seconds: float = WAIT_SECONDS) -> None:
-    deadline = time.monotonic() + seconds
-    while not is_reached():
-        if time.monotonic() > deadline:
-            raise TimeoutError(f"not within {seconds} s: {what}")
-        time.sleep(0.5)
+    """Polls twice per second, because scrapes cost the measured nodes CPU time."""
+    launcher.until(what, is_reached, seconds, pause=0.5)
 
 
 def await_settled(members: Sequence[Member]) -> None:

@@ -24,7 +24,8 @@ sys.dont_write_bytecode = True
 import dataset  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
-from durable_cluster import DurableCluster, metric, run, until  # noqa: E402
+from durable_cluster import DurableCluster, run  # noqa: E402
+from launcher import until  # noqa: E402
 from tally import equal, run_checks  # noqa: E402
 
 # The log format that the current binary writes with default settings. It is the first with streams.
@@ -126,7 +127,7 @@ def freeze_in_transaction(cluster: DurableCluster) -> bool:
     """Pauses all nodes but the first. If that one has no unfinished transaction, continues them and returns False."""
     for node in cluster.nodes[1:]:
         node.process.send_signal(signal.SIGSTOP)
-    if metric(cluster.nodes[0], "intents") > 0:
+    if cluster.nodes[0].metric("intents") > 0:
         return True
     for node in cluster.nodes[1:]:
         node.process.send_signal(signal.SIGCONT)
@@ -154,8 +155,8 @@ def unfinished_transactions(stack: contextlib.ExitStack, writer: pathlib.Path, r
         # Each of the two clients had one transaction in flight.
         least = sum(acknowledged[first:first + 2])
         assert values in [{b"%d" % (least + more)} for more in range(3)], f"{values} after {least} transactions"
-    until("all intents are resolved", lambda: not any(metric(node, "intents") for node in cluster.nodes))
-    equal(sum(metric(node, "transaction_outcomes_lost_total") for node in cluster.nodes), 0)
+    until("all intents are resolved", lambda: not any(node.metric("intents") for node in cluster.nodes))
+    equal(sum(node.metric("transaction_outcomes_lost_total") for node in cluster.nodes), 0)
 
 
 def large_element(stack: contextlib.ExitStack, binaries: Binaries) -> None:

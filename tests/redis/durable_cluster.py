@@ -3,14 +3,11 @@
 import contextlib
 import dataclasses
 import pathlib
-import re
 import signal
 import subprocess
 import sys
 import tempfile
-import time
-import urllib.request
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
@@ -21,21 +18,6 @@ from tally import equal
 WAIT_SECONDS = 300
 # The value of the label `reason` of `persistence_start` after each signal.
 REASONS = {signal.SIGTERM: "stopped", signal.SIGKILL: "crashed"}
-
-
-def until(what: str, is_true: Callable[[], object]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not is_true():
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what}"
-        time.sleep(0.05)
-
-
-def metric(node: launcher.Node, name: str, *labels: str) -> float:
-    """The sum of the series with these labels, such as `reason="stopped"`. The metric must exist."""
-    with urllib.request.urlopen(f"http://{node.addresses['http']}/metrics", timeout=WAIT_SECONDS) as response:
-        series = re.findall(rf"^shardcache_{name}(\{{.*\}})? (\S+)$", response.read().decode(), re.MULTILINE)
-    assert series, f"no metric {name}"
-    return sum(float(value) for found, value in series if all(it in found for it in labels))
 
 
 def run(*command: str | pathlib.Path) -> "subprocess.CompletedProcess[str]":
@@ -113,5 +95,5 @@ class DurableCluster:
 
 
 def assert_continues(node: launcher.Node, how: signal.Signals) -> None:
-    is_kept = metric(node, "persistence_start", 'memory="same"', f'reason="{REASONS[how]}"') == 1
+    is_kept = node.metric("persistence_start", 'memory="same"', f'reason="{REASONS[how]}"') == 1
     assert is_kept, f"a node has not continued with its log:\n{node.log.read_text()[-3000:]}"

@@ -25,7 +25,8 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import servers  # noqa: E402
 import wire  # noqa: E402
-from moving import EXPIRY, Checks, Target, call, compare, connect, contents, fill, parser_for, run_all, url, wait  # noqa: E402
+from launcher import memory_bytes, until  # noqa: E402
+from moving import EXPIRY, Checks, Target, call, compare, connect, contents, fill, parser_for, run_all, url  # noqa: E402
 from sources import check_populated, meanwhile, move_slot, populate, redis_cluster, sentinel_for  # noqa: E402
 from tally import equal  # noqa: E402
 
@@ -43,7 +44,7 @@ class Follower:
     seen: int = 0
 
     def expect(self, text: str) -> None:
-        wait(text, lambda: text in self.log.read_text()[self.seen:] or self.process.poll() is not None)
+        until(text, lambda: text in self.log.read_text()[self.seen:] or self.process.poll() is not None)
         output = self.log.read_text()
         assert text in output[self.seen:], f"no `{text}`: {output}"
         self.seen = output.index(text, self.seen) + len(text)
@@ -87,7 +88,7 @@ def change_everything(source: servers.Address) -> None:
     send(source, "XREADGROUP GROUP workers second STREAMS stream:3 >", "XACK stream:3 workers 1-1",
          "XCLAIM stream:3 workers second 0 2-1")
     with connect(source) as connection:
-        wait("the expiry", lambda: not call(connection, "EXISTS", "text:3").number)
+        until("the expiry", lambda: not call(connection, "EXISTS", "text:3").number)
 
 
 def has_caught_up(target: Target, source: servers.Address) -> bool:
@@ -103,7 +104,7 @@ def all_kinds_of_changes(target: Target, server: servers.Redis) -> None:
         with following(target, url(source)) as follower:
             follower.expect(IN_SYNC)
             change_everything(source)
-            wait("equal contents", lambda: has_caught_up(target, source))
+            until("equal contents", lambda: has_caught_up(target, source))
             for commands in (["SWAPDB 0 3"], ["FLUSHDB", "SET after 1"]):
                 # The copy must begin after the last command. A later change may arrive after "in sync", within the lag.
                 with follower.paused():
@@ -174,14 +175,14 @@ def a_sentinel_failover(target: Target, server: servers.Redis) -> None:
         fill(primary, sizes=[3])
         replica = stack.enter_context(server.running("--replicaof", primary[0], str(primary[1])))
         connection = stack.enter_context(connect(replica))
-        wait("the replica", lambda: b"master_link_status:up" in call(connection, "INFO").data)
+        until("the replica", lambda: b"master_link_status:up" in call(connection, "INFO").data)
         sentinel = stack.enter_context(sentinel_for(server, primary, target.folder))
         asked = stack.enter_context(connect(sentinel))
-        wait("the Sentinel", lambda: "master-link-status" in str(call(asked, "SENTINEL", "REPLICAS", "main")))
+        until("the Sentinel", lambda: "master-link-status" in str(call(asked, "SENTINEL", "REPLICAS", "main")))
         follower = stack.enter_context(following(target, "redis+sentinel://{}:{}/main".format(*sentinel)))
         follower.expect(IN_SYNC)
         first.close()
-        wait("the failover", lambda: str(replica[1]) in str(call(asked, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")))
+        until("the failover", lambda: str(replica[1]) in str(call(asked, "SENTINEL", "GET-MASTER-ADDR-BY-NAME", "main")))
         change_everything(replica)
         follower.expect("not in sync")
         follower.stop()
@@ -229,15 +230,15 @@ def under_load(target: Target, server: servers.Redis, keys: int, rate: int) -> N
             with meanwhile(write, 0.01):
                 follower.expect(IN_SYNC)
                 copy_seconds, synced_at = time.monotonic() - began, written
-                wait("further writes", lambda: written >= synced_at + LOADED_SECONDS * rate)
+                until("further writes", lambda: written >= synced_at + LOADED_SECONDS * rate)
             stopped = time.monotonic()
-            peak = re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{follower.process.pid}/status").read_text())[0]
+            peak = memory_bytes(follower.process.pid, "VmHWM")
             output = follower.stop()
             stop_seconds = time.monotonic() - stopped
         lags = [float(it) for it in re.findall(r"lag ([\d.]+) s", output[output.index("in sync"):])]
         print(f"        {keys} keys under {written / (stopped - began):.0f} writes/s: in sync after {copy_seconds:.1f} s, "
               f"then a lag of {statistics.median(lags)} s (at most {max(lags)}); "
-              f"stopped in {stop_seconds:.1f} s; peak memory {int(peak) >> 10} MiB")
+              f"stopped in {stop_seconds:.1f} s; peak memory {peak >> 20} MiB")
         assert all(one == other for one, other in zip(strings(source, keys), strings(target.nodes[1], keys), strict=True))
 
 

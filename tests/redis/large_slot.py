@@ -12,12 +12,10 @@ import contextlib
 import functools
 import itertools
 import pathlib
-import re
 import signal
 import subprocess
 import sys
 import time
-import urllib.request
 from collections.abc import Callable, Iterable, Iterator
 
 sys.dont_write_bytecode = True
@@ -41,14 +39,8 @@ SETTINGS = ["--min-members=3", "--set=cluster.key_hash=redis", "--set=server.lim
             "--set=hints.target_bytes_max=64KiB"]
 
 
-def metric(node: launcher.Node, name: str) -> float:
-    with urllib.request.urlopen(f"http://{node.addresses['http']}/metrics", timeout=WAIT_SECONDS) as response:
-        text = response.read().decode()
-    return sum(map(float, re.findall(rf"^shardcache_{name}(?:\{{.*\}})? (\S+)$", text, re.MULTILINE)))
-
-
 def peak_memory(node: launcher.Node) -> int:
-    return int(re.findall(r"VmHWM:\s*(\d+)", pathlib.Path(f"/proc/{node.process.pid}/status").read_text())[0]) << 10
+    return launcher.memory_bytes(node.process.pid, "VmHWM")
 
 
 def is_safe_to_stop(node: launcher.Node) -> bool:
@@ -81,23 +73,23 @@ def check(binary: pathlib.Path, max_memory: str, *, is_evicting: bool) -> None:
         first, second, third = stack.enter_context(launcher.nodes(binary, *flags))
         connection = stack.enter_context(contextlib.closing(wire.Connection(first.client())))
         write(connection, range(KEYS))
-        filled, stored = peak_memory(first), metric(first, "entries")
+        filled, stored = peak_memory(first), first.metric("entries")
         equal(stored < KEYS, is_evicting)
         numbers = itertools.count(KEYS) if is_evicting else itertools.cycle(range(KEYS))
 
         launcher.kill(third.process, third.log)
         third = stack.enter_context(launcher.restarted(third, is_awaited=False))
-        write_until(connection, numbers, "copied", lambda: metric(third, "entries") >= stored * (0.8 if is_evicting else 1)
+        write_until(connection, numbers, "copied", lambda: third.metric("entries") >= stored * (0.8 if is_evicting else 1)
                     and is_safe_to_stop(second))
-        pages = metric(third, "pull_pages_total") + metric(third, "slot_handoff_pages_total")
+        pages = third.metric("pull_pages_total") + third.metric("slot_handoff_pages_total")
         assert pages > stored / PAGE_RECORDS_MAX, f"the copy had only {pages} pages"
 
         if not is_evicting:
             second.process.send_signal(signal.SIGSTOP)
             write(connection, range(KEYS, KEYS + MISSED_KEYS))
             second.process.send_signal(signal.SIGCONT)
-            write_until(connection, numbers, "repaired", lambda: metric(second, "entries") == KEYS + MISSED_KEYS)
-            repaired = metric(second, "repair_records_total")
+            write_until(connection, numbers, "repaired", lambda: second.metric("entries") == KEYS + MISSED_KEYS)
+            repaired = second.metric("repair_records_total")
             print(f"        repair has copied {repaired:.0f} records", flush=True)
             assert repaired > 0, "hints have delivered all writes"
         growth = [peak_memory(node) - filled for node in (first, second, third)]

@@ -13,15 +13,18 @@ import concurrent.futures
 import contextlib
 import functools
 import importlib.util
+import pathlib
 import sys
 import time
 from collections.abc import Callable, Iterator
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import redis  # noqa: E402
 import redis.asyncio  # noqa: E402
+from launcher import until  # noqa: E402
 from redis.exceptions import LockError, LockNotOwnedError, ResponseError, WatchError  # noqa: E402
 from tally import equal, raises, run_checks  # noqa: E402
 
@@ -47,13 +50,6 @@ def client(node: int = 0, **options: Option) -> Client:
 def url(database: int, node: int = 0) -> str:
     host, port = NODES[node % len(NODES)]
     return f"redis://{host}:{port}/{database}?socket_timeout={PATIENCE}"
-
-
-def until(what: str, holds: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not holds():
-        assert time.monotonic() < deadline, f"{what}: not within {PATIENCE} s"
-        time.sleep(0.01)
 
 
 # redis-py itself.
@@ -101,7 +97,7 @@ def strings(options: dict[str, Option]) -> None:
     equal(own.delete("a", "b", "c"), 2)
     equal(own.unlink("d"), 1)
     equal(own.set("s", "x", px=20), True)
-    until("a value with a TTL of 20 ms expires", lambda: own.get("s") is None)
+    until("a value with a TTL of 20 ms expires", lambda: own.get("s") is None, PATIENCE)
     error = raises(ResponseError, lambda: own.execute_command("SET", "a"))
     equal(str(error), "wrong number of arguments for 'set' command")
 
@@ -161,7 +157,7 @@ def expiries(options: dict[str, Option]) -> None:
     equal(own.persist("a"), True)
     equal(own.persist("a"), False)
     equal(own.pexpire("a", 1), True)
-    until("a value expires", lambda: not own.exists("a"))
+    until("a value expires", lambda: not own.exists("a"), PATIENCE)
 
 
 def transactions(options: dict[str, Option]) -> None:

@@ -12,6 +12,7 @@ import asyncio
 import concurrent.futures
 import contextlib
 import logging
+import pathlib
 import sys
 import time
 import warnings
@@ -19,8 +20,10 @@ from collections.abc import Awaitable, Callable, Coroutine, Iterator
 from typing import Any
 
 sys.dont_write_bytecode = True
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import redis  # noqa: E402
+from launcher import until  # noqa: E402
 from tally import equal, raises, run_checks  # noqa: E402
 
 # Types that the libraries do not export.
@@ -43,13 +46,6 @@ def client(party: int, **options: Option) -> Client:
     return redis.Redis.from_url(url(party), socket_timeout=2 * PATIENCE, **options)
 
 
-def until(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + PATIENCE
-    while not condition():
-        assert time.monotonic() < deadline, f"timeout while waiting until {what}"
-        time.sleep(POLL_SECONDS)
-
-
 async def until_async(what: str, condition: Callable[[], Awaitable[object]]) -> None:
     deadline = time.monotonic() + PATIENCE
     while not await condition():
@@ -59,12 +55,13 @@ async def until_async(what: str, condition: Callable[[], Awaitable[object]]) -> 
 
 def until_blocked(party: int) -> None:
     with client(party) as own:
-        until("a client is blocked", lambda: own.info("clients")["blocked_clients"])
+        until("a client is blocked", lambda: own.info("clients")["blocked_clients"], PATIENCE)
 
 
 async def until_subscribed(party: int, channel: str, count: int = 1) -> None:
     with client(party) as own:
-        await asyncio.to_thread(until, f"{channel} has subscribers", lambda: own.pubsub_numsub(channel)[0][1] >= count)
+        await asyncio.to_thread(until, f"{channel} has subscribers", lambda: own.pubsub_numsub(channel)[0][1] >= count,
+                                PATIENCE)
 
 
 def run(example: Coroutine[Any, Any, None]) -> None:
@@ -238,11 +235,11 @@ def with_local_cache() -> None:
     equal([reader.get("city"), reader.hget("person", "name"), reader.get("new")], [b"Berlin", b"Ada", None])
     assert reader.get_cache().size >= 1, "the client keeps no local copy"
     writer.set("city", "Paris")
-    until("the client reads the new value", lambda: reader.get("city") == b"Paris")
+    until("the client reads the new value", lambda: reader.get("city") == b"Paris", PATIENCE)
     writer.delete("person")
-    until("the client notices the deletion", lambda: reader.hget("person", "name") is None)
+    until("the client notices the deletion", lambda: reader.hget("person", "name") is None, PATIENCE)
     writer.flushall()
-    until("the client notices FLUSHALL", lambda: reader.get("city") is None)
+    until("the client notices FLUSHALL", lambda: reader.get("city") is None, PATIENCE)
 
 
 async def with_cashews() -> None:

@@ -25,6 +25,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import servers  # noqa: E402
 import wire  # noqa: E402
+from launcher import until  # noqa: E402
 from tally import equal, run_checks  # noqa: E402
 
 DATABASES = (0, 3)
@@ -81,13 +82,6 @@ def add_boundaries(address: servers.Address) -> None:
     with connect(address) as connection:
         for number, size in enumerate((16_378, 2_097_146), 1):
             call(connection, "XADD", "stream:3", f"{1000 * number}-1", "body", b"x" * size, "next", 1)
-
-
-def wait(what: str, condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + servers.START_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, f"gave up waiting for {what}"
-        time.sleep(0.05)
 
 
 def contents(address: servers.Address) -> Contents:
@@ -195,7 +189,7 @@ def interrupted_large_value(target: Target, server: servers.Redis) -> None:
             call(connection, "RPUSH", "list", *(noise(1000) for _ in range(1000)))
         call(cache, "RPUSH", "list", "old")
         with subprocess.Popen(target.command("import", url(source))) as importing:
-            wait("the first part", lambda: call(cache, "KEYS", "shard-cache:import:*").items)
+            until("the first part", lambda: call(cache, "KEYS", "shard-cache:import:*").items)
             importing.kill()
         equal(call(cache, "LLEN", "list").number, 1)
         target.run("import", url(source))

@@ -28,11 +28,13 @@ import time
 from collections.abc import Callable, Iterator, Sequence
 
 sys.dont_write_bytecode = True
+sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import oracle  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
 from judge import Judge  # noqa: E402
+from launcher import until  # noqa: E402
 from tally import run_checks  # noqa: E402
 from wire import Connection, Reply  # noqa: E402
 
@@ -88,13 +90,6 @@ def leaves(frames: Sequence[Reply]) -> list[str]:
                   for leaf in ([frame.kind.decode(), *leaves(frame.items)] if frame.items else [str(frame)]))
 
 
-def until(condition: Callable[[], bool], failure: str) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not condition():
-        assert time.monotonic() < deadline, failure
-        time.sleep(0.005)
-
-
 def blocked(control: Connection) -> int:
     found = re.search(rb"blocked_clients:(\d+)", control.call(b"INFO", b"clients").data)
     assert found, "INFO has no blocked_clients"
@@ -118,7 +113,7 @@ class Run:
         # For each connection of the scenario, another one to the same node.
         self.controls = {number: connect(number) for number in CONNECTIONS}
         for control in self.controls.values():
-            until(functools.partial(is_idle, control), "subscribers or blocked clients remain after they disconnected")
+            until("no subscriber or blocked client remains", functools.partial(is_idle, control), WAIT_SECONDS)
         assert self.controls[1].call(b"FLUSHALL").data == b"OK", "FLUSHALL failed"
         self.open = {number: connect(number) for number in CONNECTIONS}
         self.ids = {number: connection.call(b"HELLO", b"%d" % protocol).items[7].data
@@ -132,12 +127,12 @@ class Run:
         if "close" in line.prefixes:
             self.open.pop(line.connection).close()
             entry = b"id=%s " % self.ids[line.connection]
-            until(lambda: not re.search(rb"\b" + entry, control.call(b"CLIENT", b"LIST").data),
-                  "CLIENT LIST still has the closed connection")
+            until("CLIENT LIST omits the closed connection",
+                  lambda: not re.search(rb"\b" + entry, control.call(b"CLIENT", b"LIST").data), WAIT_SECONDS, pause=0.005)
         elif words:
             self.open[line.connection].send(wire.command(words))
         if before is not None:
-            until(lambda: blocked(control) > before, "INFO does not count the client as blocked")
+            until("INFO counts the client as blocked", lambda: blocked(control) > before, WAIT_SECONDS, pause=0.005)
         return words
 
     def read(self, number: int, line: Line) -> Reply:
@@ -159,7 +154,7 @@ class Run:
         """Executes a line on Redis, and returns what arrives."""
         self.send(line)
         if not line.prefixes & {"blocks", "close"}:
-            until(lambda: self.is_readable(line.connection), f"{line.text}: Redis sends nothing")
+            until(f"{line.text}: Redis replies", lambda: self.is_readable(line.connection), WAIT_SECONDS, pause=0.005)
         # Redis has one thread. After these round trips, it has sent everything that the line causes.
         for _ in range(3):
             self.controls[1].call(b"PING")
@@ -241,7 +236,7 @@ def compare(case: oracle.Case, protocol: int, redis: servers.Address, nodes: Seq
         for line, arrivals in zip(lines, recording, strict=True):
             try:
                 replay.step(line, arrivals)
-            except AssertionError as error:
+            except (AssertionError, TimeoutError) as error:
                 error.args = (f"{line.text[:200]}: {error}",)
                 raise
     extra = replay.received - replay.expected

@@ -27,6 +27,7 @@ import programs  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
 from failover import Load, Node  # noqa: E402
+from launcher import until  # noqa: E402
 from tally import equal  # noqa: E402
 
 NODES = 6
@@ -75,24 +76,17 @@ def call(node: Node, *words: bytes) -> wire.Reply:
         return connection.call(*words)
 
 
-def until(what: str, is_reached: Callable[[], bool]) -> None:
-    deadline = time.monotonic() + WAIT_SECONDS
-    while not is_reached():
-        assert time.monotonic() < deadline, f"not within {WAIT_SECONDS} s: {what}"
-        time.sleep(0.2)
-
-
 def scans(load: Load, since: float) -> list[str]:
     return [it.text for it in load.events() if it.kind == "scan" and it.time > since]
 
 
 def check_routing(cluster: Cluster, loads: list[Load]) -> None:
     """Waits until the nodes agree on the primaries. Then checks the next scans, and that each node gets requests."""
-    until("each node is a primary", lambda: cluster.primaries() == {it.cluster[1] for it in cluster.nodes})
+    until("each node is a primary", lambda: cluster.primaries() == {it.cluster[1] for it in cluster.nodes}, WAIT_SECONDS)
     # A former primary serves its slots for another second. Only then does a client learn of the change.
     time.sleep(2)
     agreed, before = time.time(), [node.commands_processed() for node in cluster.nodes]
-    until("each client scans four times", lambda: all(len(scans(load, agreed)) >= 4 for load in loads))
+    until("each client scans four times", lambda: all(len(scans(load, agreed)) >= 4 for load in loads), WAIT_SECONDS)
     for load in loads:
         # The first scan can have begun before the client learned of the change.
         equal(set(scans(load, agreed)[1:]), {str(FIXED_KEYS)})
@@ -130,7 +124,7 @@ def benchmark(binary: pathlib.Path) -> None:
     redis = servers.Redis()
     with contextlib.ExitStack() as stack:
         cluster = Cluster(stack, binary)
-        until("each node is a primary", lambda: cluster.primaries() == {it.cluster[1] for it in cluster.nodes})
+        until("each node is a primary", lambda: cluster.primaries() == {it.cluster[1] for it in cluster.nodes}, WAIT_SECONDS)
         output = redis.output(redis.programs["redis-benchmark"], "--cluster", "-p", str(cluster.nodes[0].cluster[1]), "-q",
                               "-n", str(BENCHMARK_REQUESTS), "-r", "1000", "-c", "12", "-t", "set,get,incr,hset,mset")
         assert f"Cluster has {NODES} master nodes" in output and output.count("requests per second") == 5, output

@@ -20,7 +20,8 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
 import servers  # noqa: E402
 import wire  # noqa: E402
-from moving import Checks, Target, call, connect, contents, fill, parser_for, run_all, save, url, wait  # noqa: E402
+from launcher import until  # noqa: E402
+from moving import Checks, Target, call, connect, contents, fill, parser_for, run_all, save, url  # noqa: E402
 from tally import equal  # noqa: E402
 
 HASH_SLOTS = 16_384
@@ -80,8 +81,8 @@ def redis_cluster(server: servers.Redis, flags: Callable[[], Sequence[str]] = tu
             if number < 3:
                 call(connection, "CLUSTER", "ADDSLOTSRANGE", number * HASH_SLOTS // 3, (number + 1) * HASH_SLOTS // 3 - 1)
             call(connection, "CLUSTER", "MEET", *shards[0], buses[0])
-        wait("the Redis Cluster", lambda: all(b"cluster_state:ok" in call(it, "CLUSTER", "INFO").data
-                                              and call(it, "CLUSTER", "NODES").data.count(b"master") == 4
+        until("the Redis Cluster", lambda: all(b"cluster_state:ok" in call(it, "CLUSTER", "INFO").data
+                                               and call(it, "CLUSTER", "NODES").data.count(b"master") == 4
                                               for it in connections))
         yield shards
 
@@ -188,7 +189,7 @@ def sentinel_for(server: servers.Redis, primary: servers.Address, folder: pathli
                     "sentinel down-after-milliseconds main 2000\n")
     process = subprocess.Popen([server.programs["redis-server"], file, "--sentinel"], stdout=subprocess.DEVNULL)
     try:
-        wait("the Sentinel", lambda: "PONG" in server.output(server.programs["redis-cli"], "-p", str(address[1]), "ping"))
+        until("the Sentinel", lambda: "PONG" in server.output(server.programs["redis-cli"], "-p", str(address[1]), "ping"))
         yield address
     finally:
         servers.end(process)
@@ -244,7 +245,7 @@ def broken_connections(target: Target, server: servers.Redis) -> None:
         for credentials in ("", "mover:secret@"):
             call(connection, "CONFIG", "RESETSTAT")
             with subprocess.Popen(target.command("import", url(source).replace("//", f"//{credentials}"))) as importing:
-                wait("the copy", lambda: int(call(connection, "INFO").data.split(b"keyspace_hits:")[1].split()[0]) > 10_000)
+                until("the copy", lambda: int(call(connection, "INFO").data.split(b"keyspace_hits:")[1].split()[0]) > 10_000)
                 assert call(connection, "CLIENT", "KILL", "TYPE", "normal").number
             equal(importing.returncode, 0)
             check_populated(target, 200_000)

@@ -21,7 +21,7 @@ sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 import launcher  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
-from durable_cluster import await_healthy, metric, until  # noqa: E402
+from durable_cluster import await_healthy  # noqa: E402
 from tally import equal, run_checks  # noqa: E402
 
 # For each key, the command that adds an element, given twice for hashes and sorted sets, and the command that lists it.
@@ -85,7 +85,7 @@ def upgrade(released: pathlib.Path, binary: pathlib.Path) -> None:
         # The released node starts empty, so all slots move. It supports no receipts, so an update during the move can have
         # an unknown outcome.
         await_healthy(nodes)
-        until("all slots are settled", lambda: not any(metric(node, "slots_unsettled") for node in nodes))
+        launcher.until("all slots are settled", lambda: not any(node.metric("slots_unsettled") for node in nodes))
         change_and_compare(nodes, elements)
 
 
