@@ -71,7 +71,8 @@ impl Client {
     /// certificates, use [`Self::connect_secured`].
     ///
     /// The client uses the default `CryptoProvider` of rustls, if your application has installed one. Otherwise it uses
-    /// its own, which supports TLS 1.3 only.
+    /// the provider of the feature `tls-ring` or `tls-aws-lc`. Without any provider, the call fails with
+    /// [`ClientError::InvalidEndpoint`].
     ///
     /// # Errors
     /// [`ClientError::InvalidEndpoint`] or [`ClientError::Unreachable`].

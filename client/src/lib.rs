@@ -31,6 +31,18 @@
 //! connections, which are restored automatically. [`Client::connect_tls`] uses TLS, and [`Client::authorize`] sets the
 //! token of a user.
 //!
+//! # Features
+//!
+//! TLS needs a crypto provider of rustls. If your application has installed a default provider, the client uses it.
+//! Otherwise enable one of these features, which are off by default:
+//!
+//! | feature | provider |
+//! |---|---|
+//! | `tls-ring` | `ring` |
+//! | `tls-aws-lc` | `aws-lc-rs`, the default of rustls |
+//!
+//! If your application also uses rustls, choose the same provider. With both, rustls cannot select its default and panics.
+//!
 //! # Errors and retries
 //!
 //! Every call has a deadline: [`CallOptions::timeout`], or else [`ClientOptions::timeout`] (500 ms by default). The
