@@ -9,11 +9,11 @@
 //! - `span`: spans in progress.
 //! - `queue`: a bounded queue of finished spans.
 //! - `exporter`: sends finished spans to the collector, on its own thread.
-//! - `rejected`: counts the spans that the collector rejects.
+//! - `collector`: the connection to the collector.
 
+mod collector;
 mod exporter;
 mod queue;
-mod rejected;
 mod sampling;
 mod span;
 

@@ -5,17 +5,12 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig as _, WithTonicConfig as _};
-use opentelemetry_sdk::{
-    Resource,
-    error::OTelSdkError,
-    trace::{SpanData, SpanExporter as _},
-};
+use opentelemetry_sdk::{Resource, trace::SpanData};
 use thiserror::Error;
 use tokio::{runtime, sync::oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::{KeyValue, queue::SpanQueue, rejected};
+use super::{KeyValue, collector::Collector, queue::SpanQueue};
 use crate::{
     clock::{Clock, Monotonic},
     config::redact_url,
@@ -42,9 +37,6 @@ pub struct ExporterSettings {
 pub enum ExporterError {
     #[error("the thread of the span exporter could not be started: {0}")]
     Thread(#[from] std::io::Error),
-    /// A setting of the exporter, or an environment variable that the OTLP library reads, is invalid.
-    #[error("the settings of the span exporter are invalid: {0}")]
-    Settings(#[from] opentelemetry_otlp::ExporterBuildError),
     #[error("the endpoint of the span exporter is invalid: {0}")]
     Endpoint(#[from] tonic::transport::Error),
 }
@@ -69,15 +61,20 @@ impl Exporter {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let exporter = {
+        let resource = Resource::builder_empty().with_attributes(settings.resource.clone());
+        let collector = {
             // The gRPC channel has to be created inside its runtime.
             let _entered = runtime.enter();
-            build(&settings, &queue)?
+            Collector::new(
+                settings.endpoint.clone(),
+                settings.export_timeout,
+                &resource.build(),
+            )?
         };
         let stop = CancellationToken::new();
         let (end, ended) = oneshot::channel();
         let work = ExportTask {
-            exporter,
+            collector,
             queue,
             clock,
             settings,
@@ -117,26 +114,8 @@ impl Drop for Exporter {
     }
 }
 
-fn build(
-    settings: &ExporterSettings,
-    queue: &Arc<SpanQueue>,
-) -> Result<SpanExporter, ExporterError> {
-    let (endpoint, timeout) = (settings.endpoint.clone(), settings.export_timeout);
-    let mut exporter = SpanExporter::builder()
-        .with_tonic()
-        .with_channel(rejected::channel(endpoint, timeout, Arc::clone(queue))?)
-        .with_timeout(settings.export_timeout)
-        // Without retries, a failed batch is dropped and counted. Retries would only fill the queue, so that newer
-        // spans are dropped instead.
-        .with_retry_policy(RetryPolicy::disabled())
-        .build()?;
-    let resource = Resource::builder_empty().with_attributes(settings.resource.clone());
-    exporter.set_resource(&resource.build());
-    Ok(exporter)
-}
-
 struct ExportTask {
-    exporter: SpanExporter,
+    collector: Collector,
     queue: Arc<SpanQueue>,
     clock: Arc<dyn Clock>,
     settings: ExporterSettings,
@@ -172,7 +151,7 @@ impl ExportTask {
                 return;
             }
             match self.export(batch).await {
-                Ok(()) => self.note_success(),
+                Ok(rejected) => self.note_success(rejected),
                 Err(reason) => {
                     self.queue.lost(count);
                     self.note_failure(count, &reason);
@@ -185,8 +164,9 @@ impl ExportTask {
         }
     }
 
-    async fn export(&self, batch: Vec<SpanData>) -> Result<(), String> {
-        // The timeout of the OTLP library does not include connecting, so this function applies its own timeout to the
+    /// Returns the number of spans that the collector has rejected.
+    async fn export(&self, batch: Vec<SpanData>) -> Result<usize, String> {
+        // The timeout of the gRPC channel does not include connecting, so this function applies its own timeout to the
         // whole export.
         let limit = if self.stop.is_cancelled() {
             self.settings.export_timeout.min(FLUSH_TIMEOUT)
@@ -195,10 +175,7 @@ impl ExportTask {
         };
         tokio::select! {
             biased;
-            exported = self.exporter.export(batch) => exported.map_err(|error| match error {
-                OTelSdkError::Timeout(after) => format!("no answer within {after:?}"),
-                other => other.to_string(),
-            }),
+            exported = self.collector.export(batch) => exported,
             () = self.clock.sleep(limit) => Err(format!("no answer within {limit:?}")),
         }
     }
@@ -215,7 +192,11 @@ impl ExportTask {
         self.failing = Some(if is_due { (now, 0) } else { (last, lost) });
     }
 
-    fn note_success(&mut self) {
+    fn note_success(&mut self, rejected: usize) {
+        if rejected > 0 {
+            self.queue.lost(rejected);
+            tracing::debug!(rejected, "the collector rejected spans");
+        }
         if self.failing.take().is_some() {
             tracing::info!("spans are exported again");
         }
