@@ -32,7 +32,7 @@ enum Command {
     Run(RunArguments),
     /// Run many seeds.
     Sweep(SweepArguments),
-    /// Measure membership with many nodes, compared with foca's defaults.
+    /// Measure membership with many nodes.
     Scale(ScaleArguments),
     /// Measure the messages, bytes and convergence of large clusters.
     Traffic(TrafficArguments),

@@ -1,29 +1,22 @@
-//! Membership at scale: many production agents (the gossip state machines of nodes) in virtual time. They are compared
-//! with plain foca, the SWIM library that they build on, in two of its default configurations.
+//! Membership at scale: many production agents (the gossip state machines of nodes) in virtual time.
 //!
-//! - [`peer`]: the interface of the state machines; [`agents`]: production agents; [`plain`]: plain foca
+//! - [`peer`]: one agent, and its outputs; [`agents`]: starts agents, and queries their views
 //! - [`network`]: the simulated network, and its counters
 //! - [`table`]: formats the results, and inserts them into a document
 
 pub mod agents;
 pub mod network;
 pub mod peer;
-pub mod plain;
 pub mod table;
 
-use std::{num::NonZeroU32, time::Duration};
+use std::time::Duration;
 
 use shard_cache_membership::{
     agent::AgentError,
     config::{AgentConfig, Profile},
 };
 
-use self::{
-    agents::Production,
-    network::{Network, Traffic},
-    peer::Peer,
-    plain::Plain,
-};
+use self::network::{Network, Traffic};
 
 /// Number of seed nodes. All nodes know their addresses from the start.
 const SEEDS: u16 = 3;
@@ -41,30 +34,6 @@ const SETTLE: Duration = Duration::from_secs(5);
 /// Duration of the measurement of traffic and false positives.
 const MEASURED: Duration = Duration::from_secs(20);
 
-/// Implementation of membership to measure.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Variant {
-    /// The production agent, profile `lan`.
-    Production,
-    /// `foca::Config::simple()`.
-    Simple,
-    /// `foca::Config::new_lan(nodes)`.
-    Lan,
-}
-
-impl Variant {
-    /// All variants, in the order of the table's columns.
-    pub const ALL: [Self; 3] = [Self::Production, Self::Simple, Self::Lan];
-
-    pub const fn title(self) -> &'static str {
-        match self {
-            Self::Production => "production agent",
-            Self::Simple => "foca `simple()`",
-            Self::Lan => "foca `new_lan()`",
-        }
-    }
-}
-
 /// Time until the nodes' views were correct after a join, a crash, a partition or its end, or the limit that this time
 /// exceeded.
 #[derive(Clone, Copy, PartialEq, Debug)]
@@ -81,11 +50,11 @@ pub enum PhaseTime {
 impl PhaseTime {
     /// Runs until no belief is wrong, for at most `limit`. `wrong` counts the wrong beliefs, and `all` is the number of
     /// beliefs that must change.
-    fn until_none<P: Peer>(
-        network: &mut Network<P>,
+    fn until_none(
+        network: &mut Network,
         limit: Duration,
         all: usize,
-        wrong: impl Fn(&Network<P>) -> usize,
+        wrong: impl Fn(&Network) -> usize,
     ) -> Self {
         match network.run_until(limit, |network| wrong(network) == 0) {
             Some(taken) => Self::Time(taken),
@@ -107,9 +76,9 @@ pub struct UnderLoss {
     pub state_bytes: f64,
 }
 
-/// Results of one variant.
+/// Results of a measurement.
 #[derive(Clone, PartialEq, Debug)]
-pub struct VariantResults {
+pub struct Results {
     /// From the first start until every node considers all nodes present (alive or suspect).
     pub join: PhaseTime,
     /// Times from a crash until half, 99 % and all of the other nodes have marked the crashed node as down.
@@ -124,60 +93,30 @@ pub struct VariantResults {
     pub trace: u64,
 }
 
-/// Measures one variant. Calls `progress` after each step.
+/// Measures agents with the profile `lan`. Calls `progress` after each step.
 ///
 /// # Errors
 /// If the agent rejects its configuration.
 pub fn measure(
-    variant: Variant,
     nodes: u16,
     seed: u64,
     progress: &mut dyn FnMut(&str),
-) -> Result<VariantResults, AgentError> {
-    let plain = |config: foca::Config| {
-        move |network: &mut Network<Plain>, node| {
-            network.start(node, |rng, now, _| {
-                Ok(Plain::new(node, nodes, config.clone(), rng, now))
-            })
-        }
-    };
-    match variant {
-        Variant::Production => {
-            let config = AgentConfig::of_profile(Profile::Lan, "scale");
-            let start = |network: &mut Network<Production>, node| {
-                network.start_agent(node, &format!("node-{node}"), &config, SEEDS)
-            };
-            measured(start, nodes, seed, progress)
-        }
-        Variant::Simple => measured(plain(foca::Config::simple()), nodes, seed, progress),
-        Variant::Lan => {
-            let size = NonZeroU32::new(u32::from(nodes)).unwrap_or(NonZeroU32::MIN);
-            measured(plain(foca::Config::new_lan(size)), nodes, seed, progress)
-        }
-    }
-}
-
-fn measured<P: Peer>(
-    start: impl Fn(&mut Network<P>, u16) -> Result<(), AgentError>,
-    nodes: u16,
-    seed: u64,
-    progress: &mut dyn FnMut(&str),
-) -> Result<VariantResults, AgentError> {
+) -> Result<Results, AgentError> {
     let pairs = usize::from(nodes) * usize::from(nodes).saturating_sub(1);
-    let (mut network, join) = joined(&start, nodes, seed)?;
+    let (mut network, join) = joined(nodes, seed)?;
     progress("join");
     let mut losses = vec![under_loss(&mut network, nodes)];
     let crash = crash(&mut network, nodes / 3);
     progress("crash");
     let mut trace = network.trace;
     for percent in &LOSSES[1..] {
-        let (mut network, _) = joined(&start, nodes, seed)?;
+        let (mut network, _) = joined(nodes, seed)?;
         network.loss = f64::from(*percent) / 100.0;
         losses.push(under_loss(&mut network, nodes));
         trace = trace.rotate_left(1) ^ network.trace;
         progress("packet loss");
     }
-    let (mut network, _) = joined(&start, nodes, seed)?;
+    let (mut network, _) = joined(nodes, seed)?;
     network.run_for(SETTLE);
     for node in nodes / 2..nodes {
         network.set_group(node, 1);
@@ -193,7 +132,7 @@ fn measured<P: Peer>(
     }
     let heal = PhaseTime::until_none(&mut network, HEAL_LIMIT, pairs, Network::unseen);
     progress("heal");
-    Ok(VariantResults {
+    Ok(Results {
         join,
         crash,
         split,
@@ -204,15 +143,12 @@ fn measured<P: Peer>(
 }
 
 /// Starts all nodes. Returns the network, and the time until they knew each other.
-fn joined<P: Peer>(
-    start: impl Fn(&mut Network<P>, u16) -> Result<(), AgentError>,
-    nodes: u16,
-    seed: u64,
-) -> Result<(Network<P>, PhaseTime), AgentError> {
+fn joined(nodes: u16, seed: u64) -> Result<(Network, PhaseTime), AgentError> {
     let mut network = Network::new(seed, nodes);
+    let config = AgentConfig::of_profile(Profile::Lan, "scale");
     let step = START_SPREAD / u32::from(nodes.max(1));
     for node in 0..nodes {
-        start(&mut network, node)?;
+        network.start_agent(node, &format!("node-{node}"), &config, SEEDS)?;
         network.run_for(step);
     }
     let pairs = usize::from(nodes) * usize::from(nodes).saturating_sub(1);
@@ -223,7 +159,7 @@ fn joined<P: Peer>(
     Ok((network, join))
 }
 
-fn under_loss<P: Peer>(network: &mut Network<P>, nodes: u16) -> UnderLoss {
+fn under_loss(network: &mut Network, nodes: u16) -> UnderLoss {
     network.run_for(SETTLE);
     let before = network.traffic;
     network.run_for(MEASURED);
@@ -242,14 +178,14 @@ fn under_loss<P: Peer>(network: &mut Network<P>, nodes: u16) -> UnderLoss {
 
 /// Stops `victim` without a graceful shutdown. Returns the times until half, 99 % and all of the nodes that considered
 /// it present have marked it as down.
-fn crash<P: Peer>(network: &mut Network<P>, victim: u16) -> [PhaseTime; 3] {
+fn crash(network: &mut Network, victim: u16) -> [PhaseTime; 3] {
     network.kill(victim);
     let knew = network.seen_by(victim);
     let mut taken = Duration::ZERO;
     // `left` is the number of nodes that may still consider the victim present.
     [knew / 2, knew / 100, 0].map(|left| {
         let limit = CRASH_LIMIT.saturating_sub(taken);
-        let wrong = |network: &Network<P>| network.seen_by(victim).saturating_sub(left);
+        let wrong = |network: &Network| network.seen_by(victim).saturating_sub(left);
         match PhaseTime::until_none(network, limit, knew, wrong) {
             PhaseTime::Time(more) => {
                 taken += more;

@@ -8,15 +8,15 @@ use std::time::Duration;
 
 use shard_cache_node::config::Config;
 use shard_cache_sim::{
-    scale::{PhaseTime, Variant, VariantResults, measure, table},
+    scale::{PhaseTime, Results, measure, table},
     traffic,
 };
 
 const NODES: u16 = 8;
 const DOCUMENT: &str = include_str!("../scale.md");
 
-fn figures(variant: Variant, seed: u64) -> VariantResults {
-    measure(variant, NODES, seed, &mut |_| {}).unwrap()
+fn figures(seed: u64) -> Results {
+    measure(NODES, seed, &mut |_| {}).unwrap()
 }
 
 fn is_within(took: PhaseTime, seconds: u64) -> bool {
@@ -25,7 +25,7 @@ fn is_within(took: PhaseTime, seconds: u64) -> bool {
 
 #[test]
 fn few_production_agents_join_notice_and_heal() {
-    let figures = figures(Variant::Production, 1);
+    let figures = figures(1);
     assert!(is_within(figures.join, 15), "{figures:?}");
     assert!(is_within(figures.crash[2], 10), "{figures:?}");
     assert!(is_within(figures.split, 15), "{figures:?}");
@@ -36,16 +36,13 @@ fn few_production_agents_join_notice_and_heal() {
 
 #[test]
 fn a_seed_has_one_outcome() {
-    for variant in Variant::ALL {
-        assert_eq!(figures(variant, 2), figures(variant, 2));
-        assert_ne!(figures(variant, 2).trace, figures(variant, 3).trace);
-    }
+    assert_eq!(figures(2), figures(2));
+    assert_ne!(figures(2).trace, figures(3).trace);
 }
 
 #[test]
 fn the_documented_table_has_the_shape_that_the_command_prints() {
-    let columns = Variant::ALL.map(|variant| (variant, figures(variant, 1)));
-    let fresh = table::render(NODES, 1, &columns);
+    let fresh = table::render(NODES, 1, &figures(1));
     let (_, rest) = DOCUMENT.split_once(table::BEGIN).unwrap();
     let (documented, _) = rest.split_once(table::END).unwrap();
     let drift = "run `make sim-scale` to update the table";

@@ -8,7 +8,7 @@ use std::{
 use clap::Args;
 
 use super::check::Exit;
-use crate::scale::{Variant, measure, table};
+use crate::scale::{measure, table};
 
 /// Arguments of `scale`.
 #[derive(Args, Clone, Debug)]
@@ -27,19 +27,16 @@ pub struct ScaleArguments {
 /// Runs the command.
 pub fn run(arguments: &ScaleArguments) -> Exit {
     let (nodes, seed) = (arguments.nodes, arguments.seed);
-    let mut columns = Vec::new();
-    for variant in Variant::ALL {
-        let mut progress = |step: &str| eprintln!("{}: {step}", variant.title());
-        match measure(variant, nodes, seed, &mut progress) {
-            Ok(figures) => columns.push((variant, figures)),
-            Err(error) => {
-                eprintln!("the membership agent rejects its configuration: {error}");
-                return Exit::Failed;
-            }
+    match measure(nodes, seed, &mut |step| eprintln!("{step}")) {
+        Ok(results) => publish(
+            &table::render(nodes, seed, &results),
+            arguments.write.as_deref(),
+        ),
+        Err(error) => {
+            eprintln!("the membership agent rejects its configuration: {error}");
+            Exit::Failed
         }
     }
-    let rendered = table::render(nodes, seed, &columns);
-    publish(&rendered, arguments.write.as_deref())
 }
 
 /// Prints a table, and inserts it into the document `file`.

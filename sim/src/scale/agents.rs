@@ -1,7 +1,7 @@
 //! Production membership agents on the simulated network. An *agent* is a node's gossip state machine. It considers a
 //! member *present* if the member is alive or suspect.
 
-use std::{net::SocketAddr, time::Duration};
+use std::net::SocketAddr;
 
 use rand::rngs::SmallRng;
 use shard_cache_membership::{
@@ -14,24 +14,12 @@ use shard_cache_membership::{
 
 use super::{
     network::Network,
-    peer::{Change, Peer, addr, index},
+    peer::{Peer, addr},
 };
 
 /// The id of a node that is named after its index.
 pub fn node_id(node: u16) -> NodeId {
     NodeId::of_name(&format!("node-{node}"))
-}
-
-/// A production agent, and its outputs so far.
-pub struct Production {
-    agent: Agent,
-    /// Addresses at which the agent suspected a duplicate: another process with its name or address.
-    duplicates: Vec<SocketAddr>,
-    own: u16,
-    /// Whether the agent considers each node present.
-    present: Vec<bool>,
-    /// Number of views that the agent has published.
-    views: u64,
 }
 
 /// Creates an agent at the address of node `index`. `name` need not be the usual name of that node.
@@ -57,7 +45,7 @@ pub fn agent(
     Agent::new(config.clone(), identity, record, rng, now)
 }
 
-impl Network<Production> {
+impl Network {
     /// Starts an agent with this name. The first `seeds` nodes are its seed nodes, which it contacts to find the
     /// cluster.
     ///
@@ -77,13 +65,7 @@ impl Network<Production> {
             let seeds = (0..seeds.min(nodes)).map(addr).collect();
             // The agent never rejects seeds.
             let _ = agent.handle(now, Input::Seeds(seeds));
-            Ok(Production {
-                agent,
-                duplicates: Vec::new(),
-                own: index,
-                present: vec![false; usize::from(nodes)],
-                views: 0,
-            })
+            Ok(Peer::new(agent, index, nodes))
         })
     }
 
@@ -124,62 +106,5 @@ impl Network<Production> {
     pub fn count_down(&self, node: u16) -> usize {
         let members = self.views().filter_map(|view| view.member(node_id(node)));
         members.filter(|it| it.liveness == Liveness::Down).count()
-    }
-}
-
-impl Peer for Production {
-    fn receive(&mut self, now: Now, _from: SocketAddr, payload: &[u8]) {
-        let _ = self.agent.handle(now, Input::Datagram(payload));
-    }
-
-    fn wake(&mut self, now: Now) {
-        let _ = self.agent.handle(now, Input::Time);
-    }
-
-    fn deadline(&self) -> Option<Duration> {
-        self.agent.next_deadline()
-    }
-
-    fn next_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)> {
-        let datagram = self.agent.next_datagram()?;
-        Some((datagram.to, datagram.bytes))
-    }
-
-    fn changes(&mut self) -> Vec<Change> {
-        self.duplicates.extend(self.agent.duplicate_due());
-        let Some(view) = self.agent.view() else {
-            return Vec::new();
-        };
-        self.views += 1;
-        assert_eq!(view.version, self.views, "versions of views rise by one");
-        let mut present = vec![false; self.present.len()];
-        for member in view.present() {
-            let of = index(member.gossip_addr).filter(|of| *of != self.own);
-            if let Some(index) = of.and_then(|of| present.get_mut(usize::from(of))) {
-                *index = true;
-            }
-        }
-        let former = std::mem::replace(&mut self.present, present);
-        let pairs = (0..).zip(former.iter().zip(&self.present));
-        pairs
-            .filter(|(_, (before, after))| before != after)
-            .map(|(of, (_, after))| Change {
-                of,
-                is_present: *after,
-            })
-            .collect()
-    }
-
-    fn exchange_due(&mut self) -> Option<SocketAddr> {
-        self.agent.push_pull_due()
-    }
-
-    fn export_state(&self) -> Vec<u8> {
-        self.agent.export_state()
-    }
-
-    fn merge_state(&mut self, now: Now, bytes: &[u8]) {
-        let merged = self.agent.handle(now, Input::MergeState(bytes));
-        merged.expect("an exported state can be merged");
     }
 }

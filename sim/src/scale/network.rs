@@ -9,7 +9,7 @@ use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use shard_cache_membership::agent::Now;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::peer::{Change, Peer, addr, index};
+use super::peer::{Change, Peer, index};
 use crate::world::clock::EPOCH_MILLIS;
 
 const LATENCY_NANOS: Range<u64> = 200_000..1_200_000;
@@ -38,9 +38,9 @@ enum Belief {
     Down,
 }
 
-struct Node<P> {
+struct Node {
     /// The state machine, while the process runs.
-    peer: Option<P>,
+    peer: Option<Peer>,
     /// Number of times that the process has been started.
     lives: u64,
     /// The side of a network partition that the node is on. Only nodes of the same group reach each other.
@@ -55,7 +55,7 @@ struct Node<P> {
     down_for: usize,
 }
 
-pub struct Network<P> {
+pub struct Network {
     pub now: Duration,
     pub traffic: Traffic,
     /// Share of datagrams that are lost, from 0 to 1.
@@ -64,7 +64,7 @@ pub struct Network<P> {
     pub push_pull: bool,
     /// Hash of all events, to compare runs.
     pub trace: u64,
-    nodes: Vec<Node<P>>,
+    nodes: Vec<Node>,
     heap: BinaryHeap<Reverse<Event>>,
     scheduled: u64,
     rng: SmallRng,
@@ -81,10 +81,7 @@ struct Event {
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum EventKind {
     Wake,
-    Datagram {
-        from: SocketAddr,
-        bytes: Vec<u8>,
-    },
+    Datagram(Vec<u8>),
     /// The complete member list of another node, in a push-pull. The receiver responds with its own list if `answer` is
     /// set.
     State {
@@ -94,7 +91,7 @@ enum EventKind {
     },
 }
 
-impl<P: Peer> Network<P> {
+impl Network {
     /// A network with `count` stopped nodes.
     pub fn new(seed: u64, count: u16) -> Self {
         let node = |_| Node {
@@ -142,7 +139,7 @@ impl<P: Peer> Network<P> {
     pub fn start<E>(
         &mut self,
         node: u16,
-        make: impl FnOnce(SmallRng, Now, u64) -> Result<P, E>,
+        make: impl FnOnce(SmallRng, Now, u64) -> Result<Peer, E>,
     ) -> Result<(), E> {
         let rng = SmallRng::from_rng(&mut self.rng);
         let (now, index) = (self.clock(node), usize::from(node));
@@ -177,17 +174,17 @@ impl<P: Peer> Network<P> {
         self.nodes[usize::from(node)].wall_offset_millis = millis;
     }
 
-    pub fn peer(&self, node: u16) -> Option<&P> {
+    pub fn peer(&self, node: u16) -> Option<&Peer> {
         self.nodes[usize::from(node)].peer.as_ref()
     }
 
     /// All running nodes.
-    pub fn peers(&self) -> impl Iterator<Item = &P> {
+    pub fn peers(&self) -> impl Iterator<Item = &Peer> {
         self.nodes.iter().filter_map(|node| node.peer.as_ref())
     }
 
     /// Runs `act` on a running node.
-    pub fn act(&mut self, node: u16, act: impl FnOnce(&mut P, Now)) {
+    pub fn act(&mut self, node: u16, act: impl FnOnce(&mut Peer, Now)) {
         let now = self.clock(node);
         if let Some(peer) = &mut self.nodes[usize::from(node)].peer {
             act(peer, now);
@@ -271,8 +268,8 @@ impl<P: Peer> Network<P> {
                 peer.wake(now);
                 (1, 0)
             }
-            EventKind::Datagram { from, bytes } => {
-                peer.receive(now, from, &bytes);
+            EventKind::Datagram(bytes) => {
+                peer.receive(now, &bytes);
                 (2, xxh3_64(&bytes))
             }
             EventKind::State {
@@ -367,8 +364,7 @@ impl<P: Peer> Network<P> {
         self.traffic.bytes += bytes.len() as u64;
         let is_lost = self.loss > 0.0 && self.rng.random_bool(self.loss);
         if let (Some(to), false) = (index(to).filter(|to| self.reaches(from, *to)), is_lost) {
-            let from = addr(from);
-            self.schedule(to, EventKind::Datagram { from, bytes });
+            self.schedule(to, EventKind::Datagram(bytes));
         }
     }
 

@@ -1,11 +1,12 @@
-//! The interface between [`super::network`] and the membership implementations.
+//! A node of [`super::network`]. After each input, the network fetches all outputs: datagrams, due push-pulls, changes
+//! of the view, and the deadline.
 
 use std::{
     net::{IpAddr, SocketAddr},
     time::Duration,
 };
 
-use shard_cache_membership::agent::Now;
+use shard_cache_membership::agent::{Agent, Input, Now};
 
 /// A node's view of another node has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -16,27 +17,89 @@ pub struct Change {
     pub is_present: bool,
 }
 
-/// A node's membership as a state machine. After each input, the simulated network fetches all outputs: datagrams, due
-/// push-pulls, changes of the view, and the deadline.
-pub trait Peer {
-    fn receive(&mut self, now: Now, from: SocketAddr, bytes: &[u8]);
+/// A production agent, and its outputs so far.
+pub struct Peer {
+    pub(super) agent: Agent,
+    /// Addresses at which the agent suspected a duplicate: another process with its name or address.
+    pub(super) duplicates: Vec<SocketAddr>,
+    own: u16,
+    /// Whether the agent considers each node present.
+    present: Vec<bool>,
+    /// Number of views that the agent has published.
+    views: u64,
+}
+
+impl Peer {
+    /// `own` is the agent's index in a network of `nodes` nodes.
+    pub(super) fn new(agent: Agent, own: u16, nodes: u16) -> Self {
+        Self {
+            agent,
+            duplicates: Vec::new(),
+            own,
+            present: vec![false; usize::from(nodes)],
+            views: 0,
+        }
+    }
+
+    pub(super) fn receive(&mut self, now: Now, payload: &[u8]) {
+        let _ = self.agent.handle(now, Input::Datagram(payload));
+    }
+
     /// Called when the deadline has passed.
-    fn wake(&mut self, now: Now);
+    pub(super) fn wake(&mut self, now: Now) {
+        let _ = self.agent.handle(now, Input::Time);
+    }
+
     /// Latest time for the next call of `wake`.
-    fn deadline(&self) -> Option<Duration>;
-    /// The next datagram to send.
-    fn next_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)>;
+    pub(super) fn deadline(&self) -> Option<Duration> {
+        self.agent.next_deadline()
+    }
+
+    pub(super) fn next_datagram(&mut self) -> Option<(SocketAddr, Vec<u8>)> {
+        let datagram = self.agent.next_datagram()?;
+        Some((datagram.to, datagram.bytes))
+    }
+
     /// Changes of the node's view since the last call.
-    fn changes(&mut self) -> Vec<Change>;
+    pub(super) fn changes(&mut self) -> Vec<Change> {
+        self.duplicates.extend(self.agent.duplicate_due());
+        let Some(view) = self.agent.view() else {
+            return Vec::new();
+        };
+        self.views += 1;
+        assert_eq!(view.version, self.views, "versions of views rise by one");
+        let mut present = vec![false; self.present.len()];
+        for member in view.present() {
+            let of = index(member.gossip_addr).filter(|of| *of != self.own);
+            if let Some(index) = of.and_then(|of| present.get_mut(usize::from(of))) {
+                *index = true;
+            }
+        }
+        let former = std::mem::replace(&mut self.present, present);
+        let pairs = (0..).zip(former.iter().zip(&self.present));
+        pairs
+            .filter(|(_, (before, after))| before != after)
+            .map(|(of, (_, after))| Change {
+                of,
+                is_present: *after,
+            })
+            .collect()
+    }
+
     /// The node with which a push-pull (an exchange of complete member lists) is due now, if any.
-    fn exchange_due(&mut self) -> Option<SocketAddr> {
-        None
+    pub(super) fn exchange_due(&mut self) -> Option<SocketAddr> {
+        self.agent.push_pull_due()
     }
-    fn export_state(&self) -> Vec<u8> {
-        Vec::new()
+
+    pub(super) fn export_state(&self) -> Vec<u8> {
+        self.agent.export_state()
     }
+
     /// Merges the complete member list of another node.
-    fn merge_state(&mut self, _now: Now, _bytes: &[u8]) {}
+    pub(super) fn merge_state(&mut self, now: Now, bytes: &[u8]) {
+        let merged = self.agent.handle(now, Input::MergeState(bytes));
+        merged.expect("an exported state can be merged");
+    }
 }
 
 /// The address of a node.

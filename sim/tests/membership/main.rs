@@ -13,9 +13,7 @@ use shard_cache_membership::{
     config::{AgentConfig, Profile},
     identity::BootId,
 };
-use shard_cache_sim::scale::{agents::Production, network};
-
-type Network = network::Network<Production>;
+use shard_cache_sim::scale::network::Network;
 
 fn config() -> AgentConfig {
     AgentConfig::of_profile(Profile::Lan, "test")
