@@ -233,7 +233,7 @@ impl Batch {
             }
             // Another node would send the whole value.
             Step::Call(key, call, _)
-                if call.reads_one() && guard.coordinator.owner_rank(key).is_some() =>
+                if call.reads_one && guard.coordinator.owner_rank(key).is_some() =>
             {
                 Some(Self::Evaluate)
             }

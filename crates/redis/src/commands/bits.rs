@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 use super::{
     call::Call,
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
     strings::{clamped, on_key, ordered, persist, slice, store, store_part},
 };
 use crate::store::Value;
@@ -17,7 +17,7 @@ use crate::wire::{fault::Fault, numbers::integer, parser::Arguments, reply::Repl
 pub(crate) const GROUPS: &[Group] = &[Group {
     commands: &[
         write("setbit", 4, set),
-        read("getbit", 3, |command| {
+        read_one("getbit", 3, |command| {
             let place = offset(command.get(2), 1)?;
             on_key(command, move |entry| {
                 let byte = slice(entry, place / 8..place / 8 + 1)?;

@@ -40,6 +40,8 @@ type CountListed = dyn Fn(&Value) -> Option<usize> + Send + Sync;
 #[derive(Clone)]
 pub struct Call {
     pub is_write: bool,
+    /// Whether the command only reads one element, or a property of the value.
+    pub reads_one: bool,
     /// Whether the command uses only [`Entry::add_to`], and so needs no copy of the value to undo a failure.
     only_adds: bool,
     parsed: Arc<ParsedCall<Apply>>,
@@ -168,6 +170,7 @@ impl Call {
         let command = command.clone();
         Self {
             is_write: false,
+            reads_one: false,
             only_adds: false,
             parsed: Arc::new(ParsedCall {
                 keys,
@@ -288,33 +291,6 @@ impl Call {
                 .any(|it| command.get(place).eq_ignore_ascii_case(it))
         };
         self.is_any_of(&NAMES) || self.is_any_of(&["set"]) && !(3..command.len()).any(is_condition)
-    }
-
-    /// Whether the command only reads one element, or a property of the value.
-    pub fn reads_one(&self) -> bool {
-        const NAMES: [&str; 20] = [
-            "hget",
-            "hexists",
-            "hlen",
-            "hstrlen",
-            "lindex",
-            "llen",
-            "sismember",
-            "scard",
-            "zscore",
-            "zcard",
-            "zrank",
-            "zrevrank",
-            "xlen",
-            "strlen",
-            "getbit",
-            "ttl",
-            "pttl",
-            "type",
-            "expiretime",
-            "pexpiretime",
-        ];
-        self.is_any_of(&NAMES)
     }
 
     /// Whether the command is the read of a backup, which does not count as an access.

@@ -4,7 +4,7 @@ use super::{
     call::Call,
     entry::{Entry, Life},
     expiry::{Unit, bounded},
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read_one, write},
 };
 use crate::wire::{
     fault::{Fault, lossy_text},
@@ -19,14 +19,14 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             expire(command, "expire", Unit::Seconds, Life::For)
         })
         .options("NX XX GT LT"),
-        read("ttl", 2, |command| {
+        read_one("ttl", 2, |command| {
             show(command, Unit::Seconds, Entry::now_millis)
         }),
         write("pexpire", -3, |command| {
             expire(command, "pexpire", Unit::Millis, Life::For)
         })
         .options("NX XX GT LT"),
-        read("pttl", 2, |command| {
+        read_one("pttl", 2, |command| {
             show(command, Unit::Millis, Entry::now_millis)
         }),
         write("expireat", -3, |command| {
@@ -37,10 +37,10 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             expire(command, "pexpireat", Unit::Millis, Life::Until)
         })
         .options("NX XX GT LT"),
-        read("expiretime", 2, |command| {
+        read_one("expiretime", 2, |command| {
             show(command, Unit::Seconds, |_| 0)
         }),
-        read("pexpiretime", 2, |command| {
+        read_one("pexpiretime", 2, |command| {
             show(command, Unit::Millis, |_| 0)
         }),
         write("persist", 2, |command| {

@@ -9,7 +9,7 @@ use super::{
     entry::Entry,
     listing::listed,
     members::{list_all, on_key},
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
     scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
@@ -27,7 +27,7 @@ pub(crate) const GROUPS: &[Group] = &[HASHES, expiry::GROUP];
 const HASHES: Group = Group {
     commands: &[
         write("hset", -4, |command| set(command, "hset", None)),
-        read("hget", 3, |command| {
+        read_one("hget", 3, |command| {
             let name = command.bytes(2);
             on_hash(command, move |hash| Ok(optional(hash.get(&name))))
         }),
@@ -64,16 +64,16 @@ const HASHES: Group = Group {
                     .map(value)))
             })
         }),
-        read("hlen", 2, |command| {
+        read_one("hlen", 2, |command| {
             on_hash(command, |hash| Ok(Reply::count(hash.len())))
         }),
-        read("hexists", 3, |command| {
+        read_one("hexists", 3, |command| {
             let name = command.bytes(2);
             on_hash(command, move |hash| {
                 Ok(Reply::flag(hash.get(&name).is_some()))
             })
         }),
-        read("hstrlen", 3, |command| {
+        read_one("hstrlen", 3, |command| {
             let name = command.bytes(2);
             on_hash(command, move |hash| {
                 Ok(Reply::count(hash.get(&name).map_or(0, |value| value.len())))

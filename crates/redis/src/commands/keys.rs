@@ -4,7 +4,7 @@ use super::{
     call::Call,
     command::{ParsedCommand, Question},
     entry::Entries,
-    row::{Group, ParseResult, other, read, write},
+    row::{Group, ParseResult, other, read, read_one, write},
     scanning::{ScanOptions, bounded_pattern},
 };
 use crate::wire::{
@@ -22,7 +22,7 @@ pub(crate) const GROUPS: &[Group] = &[
             write("del", -2, delete).all_keys(),
             write("unlink", -2, delete).all_keys(),
             read("exists", -2, count_existing).all_keys(),
-            read("type", 2, |command| {
+            read_one("type", 2, |command| {
                 Ok(Call::on_key(command, |entry| Ok(Reply::Status(entry.type_name()))).into())
             }),
             read("touch", -2, count_existing).all_keys(),

@@ -9,7 +9,7 @@ use super::{
     entry::Entry,
     listing::listed,
     members::{at_least, key_count, on_key},
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
     scanning::signed_count,
 };
 use crate::{
@@ -30,11 +30,11 @@ pub(crate) const GROUPS: &[Group] = &[Group {
         write("lpop", -2, |command| pop(command, End::Left, "lpop")),
         write("rpop", -2, |command| pop(command, End::Right, "rpop")),
         read("lrange", 4, range),
-        read("llen", 2, |command| {
+        read_one("llen", 2, |command| {
             on_key(command, |entry| Ok(Reply::count(entry.list()?.len())))
         }),
         write("ltrim", 4, trim),
-        read("lindex", 3, element_at),
+        read_one("lindex", 3, element_at),
         write("lset", 4, set),
         write("lrem", 4, remove),
         write("linsert", 5, insert),

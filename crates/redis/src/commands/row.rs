@@ -19,6 +19,8 @@ pub struct Row {
     /// count from the end. All three are 0 if the command has no keys at fixed positions.
     pub keys: (i8, i8, i8),
     pub is_write: bool,
+    /// See [`read_one`].
+    pub reads_one: bool,
     /// The supported options or subcommands, for the table in `docs/redis.md`. In upper case, separated by spaces.
     pub options: &'static str,
     pub parse: fn(&Arguments) -> ParseResult,
@@ -37,8 +39,18 @@ pub const fn read(name: &'static str, arity: i8, parse: fn(&Arguments) -> ParseR
         arity,
         keys: ONE,
         is_write: false,
+        reads_one: false,
         options: "",
         parse,
+    }
+}
+
+/// Like [`read`], for a command that reads only one element, or a property of the value. An owner of the key batches such
+/// commands.
+pub const fn read_one(name: &'static str, arity: i8, parse: fn(&Arguments) -> ParseResult) -> Row {
+    Row {
+        reads_one: true,
+        ..read(name, arity, parse)
     }
 }
 

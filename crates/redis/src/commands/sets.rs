@@ -7,7 +7,7 @@ use super::{
     entry::Entry,
     listing::listed,
     members::{at_least, key_count, list_all, on_key},
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
     scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
@@ -20,7 +20,7 @@ pub(crate) const GROUPS: &[Group] = &[
         commands: &[
             write("sadd", -3, add),
             write("srem", -3, remove),
-            read("sismember", 3, |command| {
+            read_one("sismember", 3, |command| {
                 let member = command.bytes(2);
                 on_set(command, move |set| Ok(Reply::flag(set.contains(&member))))
             }),
@@ -39,7 +39,7 @@ pub(crate) const GROUPS: &[Group] = &[
                         .map(Reply::Bytes)))
                 })
             }),
-            read("scard", 2, |command| {
+            read_one("scard", 2, |command| {
                 on_set(command, |set| Ok(Reply::count(set.len())))
             }),
             write("spop", -2, pop),

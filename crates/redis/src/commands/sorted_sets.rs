@@ -19,7 +19,7 @@ use self::{
 use super::{
     call::Call,
     entry::Entry,
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
     scanning::{bounded, random_places, scan_options, scan_reply, signed_count},
 };
 use crate::{
@@ -36,17 +36,17 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         commands: &[
             write("zadd", -4, adding::add).options("NX XX GT LT CH INCR"),
-            read("zscore", 3, |command| {
+            read_one("zscore", 3, |command| {
                 let member = command.bytes(2);
                 on_sorted_set(command, move |set| optional_score(set.score(&member)))
             }),
             write("zincrby", 4, adding::increment),
             write("zrem", -3, remove),
-            read("zcard", 2, |command| {
+            read_one("zcard", 2, |command| {
                 on_sorted_set(command, |set| Reply::count(set.len()))
             }),
-            read("zrank", -3, |command| rank(command, "zrank")).options("WITHSCORE"),
-            read("zrevrank", -3, |command| rank(command, "zrevrank")).options("WITHSCORE"),
+            read_one("zrank", -3, |command| rank(command, "zrank")).options("WITHSCORE"),
+            read_one("zrevrank", -3, |command| rank(command, "zrevrank")).options("WITHSCORE"),
             read("zmscore", -3, |command| {
                 let members = command.bytes_from(2);
                 on_sorted_set(command, move |set| {

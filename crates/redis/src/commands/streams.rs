@@ -17,7 +17,7 @@ use super::{
     entry::Entry,
     listing::listed,
     members::on_key,
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
 };
 use crate::{
     collections::{
@@ -36,7 +36,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group {
         commands: &[
             write("xadd", -5, adding::add).options("NOMKSTREAM MAXLEN MINID LIMIT"),
-            read("xlen", 2, |command| {
+            read_one("xlen", 2, |command| {
                 on_key(command, |entry| {
                     Ok(Reply::count(entry.stream()?.map_or(0, |it| it.len())))
                 })

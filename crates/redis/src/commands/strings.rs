@@ -13,7 +13,7 @@ use super::{
     call::{Call, ReplyLimit},
     entry::{Entry, Life},
     expiry::Unit,
-    row::{Group, ParseResult, read, write},
+    row::{Group, ParseResult, read, read_one, write},
 };
 use crate::store::Value;
 use crate::wire::{
@@ -65,7 +65,7 @@ pub(crate) const GROUPS: &[Group] = &[
             }),
             write("delifeq", 3, delete_if_equal),
             write("getex", -2, get_and_touch).options("EX PX EXAT PXAT PERSIST"),
-            read("strlen", 2, |command| {
+            read_one("strlen", 2, |command| {
                 on_key(command, |entry| {
                     Ok(Reply::count(entry.string()?.map_or(0, Value::size)))
                 })
