@@ -20,7 +20,7 @@ use crate::{
     clock::Clock,
     config::{Advertise, Config},
 };
-use network::{Network, Route};
+use network::{Network, SeedRoute};
 
 /// Longest wait for the name resolution of the seeds. It takes this long only if the name servers do not respond.
 const SEEDS_WAIT: Duration = Duration::from_secs(20);
@@ -257,12 +257,12 @@ impl Search<'_> {
             found.sort_by_key(SocketAddr::is_ipv6);
             for seed in found {
                 match self.network.route(self.bound, seed.ip()) {
-                    Some(Route::Remote(from)) => return Some(from),
-                    Some(Route::Own(ip)) if own.is_none() => {
+                    Some(SeedRoute::Remote(from)) => return Some(from),
+                    Some(SeedRoute::Own(ip)) if own.is_none() => {
                         own = Some(ip);
                         timeout = self.clock.sleep(OTHER_SEEDS_WAIT);
                     }
-                    Some(Route::Own(_)) | None => {}
+                    Some(SeedRoute::Own(_)) | None => {}
                 }
             }
         }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{local_reads, path::Batch, queue::update_of, session::Session};
+use super::{local_reads, path::BatchKind, queue::update_of, session::Session};
 use crate::resp::execute::errors::unlogged;
 use crate::{
     clock::Monotonic,
@@ -77,7 +77,8 @@ impl InProcessClient {
         let requests = self.requests(ReplyPlace::Combined);
         let (route, now) = (&self.route, requests.arrived);
         let can_join = |it: &Step| {
-            Batch::of(it, route, now) == Some(Batch::Update) && !it.joins_transactions(route, now)
+            BatchKind::of(it, route, now) == Some(BatchKind::Update)
+                && !it.joins_transactions(route, now)
         };
         let reply = if steps.iter().all(can_join) {
             let (keys, functions) = steps.into_iter().filter_map(update_of).unzip();

@@ -17,7 +17,7 @@ use crate::{
             requests::Route,
             single_owner::{first_key, write_reply},
             step::Step,
-            transactions::Transaction,
+            transactions::ClientTransaction,
         },
         wire::reply::{Protocol, Reply},
     },
@@ -133,7 +133,8 @@ fn read(
             fits(&reply).then(|| route.counted(reply))
         }
         Step::Each(database, keys @ Keys::Exist(_), caller) => {
-            let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
+            let transaction =
+                ClientTransaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match route.transact_as_single_owner(owner, &transaction)? {
                 Reply::Array(replies) => Some(multi_key::reply_of(keys, replies)),
                 reply => Some(reply),

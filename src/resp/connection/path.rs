@@ -25,7 +25,7 @@ use crate::{
 const MULTI_GET_KEYS_MAX: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Path {
+pub(super) enum CommandPath {
     /// Synchronously from this node's copy, which may be outdated.
     LocalRead,
     /// Synchronously on the store, because only this node owns the keys.
@@ -37,13 +37,13 @@ pub(super) enum Path {
     /// Consecutive MGETs, which share their round trips.
     MultiGet,
     /// Together with commands of the same kind on other keys.
-    Batch(Batch),
+    Batch(BatchKind),
     /// By itself.
     Request,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Batch {
+pub(super) enum BatchKind {
     Set,
     Update,
     /// `Op::Get` or `Op::Exists`.
@@ -55,7 +55,7 @@ pub(super) enum Batch {
 /// How the next commands start.
 #[derive(Clone, Copy)]
 pub(super) struct Choice {
-    pub(super) path: Path,
+    pub(super) path: CommandPath,
     /// The number of commands that start together. A synchronous path takes as many as it can.
     pub(super) count: usize,
     pub(super) access: AccessSet,
@@ -65,7 +65,7 @@ pub(super) struct Choice {
 }
 
 impl Choice {
-    const fn of(path: Path, count: usize, access: AccessSet, order: Order) -> Self {
+    const fn of(path: CommandPath, count: usize, access: AccessSet, order: Order) -> Self {
         Self {
             path,
             count,
@@ -80,18 +80,18 @@ impl Connection {
     /// Chooses the path of the next pending command. Returns `None` if there is none, or if it must wait for a command in
     /// flight. `previous` is the last choice. If that path is synchronous, it has declined this command.
     #[inline]
-    pub(super) fn choose_path(&mut self, previous: Option<Path>) -> Option<Choice> {
+    pub(super) fn choose_path(&mut self, previous: Option<CommandPath>) -> Option<Choice> {
         let synchronous = |path| Some(Choice::of(path, 1, AccessSet::Empty, Order::Free));
         let next = self.pending.front()?;
-        if previous != Some(Path::SingleOwner) {
+        if previous != Some(CommandPath::SingleOwner) {
             if next.reads_locally
-                && previous != Some(Path::LocalRead)
+                && previous != Some(CommandPath::LocalRead)
                 && self.next_local_read().is_some()
             {
-                return synchronous(Path::LocalRead);
+                return synchronous(CommandPath::LocalRead);
             }
             if self.is_for_single_owner(next) {
-                return synchronous(Path::SingleOwner);
+                return synchronous(CommandPath::SingleOwner);
             }
         }
 
@@ -102,7 +102,7 @@ impl Connection {
         }
         if let Some(count) = self.transaction_length() {
             return Some(Choice::of(
-                Path::Transaction,
+                CommandPath::Transaction,
                 count,
                 AccessSet::Many,
                 Order::Always,
@@ -110,7 +110,7 @@ impl Connection {
         }
         if let Some(count) = self.multi_gets() {
             return Some(Choice::of(
-                Path::MultiGet,
+                CommandPath::MultiGet,
                 count,
                 AccessSet::Many,
                 Order::Free,
@@ -122,9 +122,9 @@ impl Connection {
         let joins = next.step.joins_transactions(&self.route, self.arrived);
         if let Some((count, order)) = self.writes_of_one_key(access) {
             let path = if joins {
-                Path::Transaction
+                CommandPath::Transaction
             } else {
-                Path::SameKey
+                CommandPath::SameKey
             };
             return Some(Choice::of(path, count, access, order));
         }
@@ -144,14 +144,14 @@ impl Connection {
         };
         let has_company = blocker.is_some() || self.pending.len() + self.queued.len() > 1;
         let path = if joins {
-            Path::Transaction
+            CommandPath::Transaction
         } else if may_queue
             && has_company
             && let Some(batch) = self.batch_of(next)
         {
-            Path::Batch(batch)
+            CommandPath::Batch(batch)
         } else {
-            Path::Request
+            CommandPath::Request
         };
         Some(Choice {
             blocker,
@@ -205,14 +205,14 @@ impl Connection {
     }
 
     #[inline]
-    fn batch_of(&self, next: &PendingCommand) -> Option<Batch> {
-        Batch::of(&next.step, &self.route, self.arrived).filter(|it| {
-            next.span.is_none() && (*it != Batch::Update || next.reservation.is_empty())
+    fn batch_of(&self, next: &PendingCommand) -> Option<BatchKind> {
+        BatchKind::of(&next.step, &self.route, self.arrived).filter(|it| {
+            next.span.is_none() && (*it != BatchKind::Update || next.reservation.is_empty())
         })
     }
 }
 
-impl Batch {
+impl BatchKind {
     /// The kind of batch that a command can join.
     #[inline]
     pub(super) fn of(step: &Step, route: &Route, arrived: Monotonic) -> Option<Self> {

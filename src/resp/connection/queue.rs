@@ -7,7 +7,7 @@ use std::{sync::Arc, task::Context};
 
 use super::{
     Connection,
-    path::{Batch, Choice, Path},
+    path::{BatchKind, Choice, CommandPath},
     window::Place,
 };
 use crate::{
@@ -17,7 +17,7 @@ use crate::{
     telemetry::{Op, traces::Span},
 };
 
-/// The key and the function of a member of [`Batch::Update`]. DEL has no function.
+/// The key and the function of a member of [`BatchKind::Update`]. DEL has no function.
 pub(super) fn update_of(step: Step) -> Option<(Key, Option<Arc<KeyFunction>>)> {
     match step {
         Step::Call(key, call, caller) => {
@@ -32,7 +32,7 @@ pub(super) struct QueuedCommand {
     place: Place,
     step: Step,
     span: Option<Box<Span>>,
-    path: Path,
+    path: CommandPath,
     /// An earlier command for which it waits.
     blocker: Option<Place>,
 }
@@ -60,11 +60,11 @@ impl Connection {
     pub(super) fn start_queued(&mut self, context: &mut Context<'_>) {
         while self.unblock_queued() {
             for batch in [
-                Batch::Set,
-                Batch::Update,
-                Batch::Read(Op::Get),
-                Batch::Read(Op::Exists),
-                Batch::Evaluate,
+                BatchKind::Set,
+                BatchKind::Update,
+                BatchKind::Read(Op::Get),
+                BatchKind::Read(Op::Exists),
+                BatchKind::Evaluate,
             ] {
                 while self.start_batch(batch, context) {}
             }
@@ -94,8 +94,9 @@ impl Connection {
     }
 
     /// Starts a batch of this kind. Returns `false` if fewer than two commands can join it.
-    fn start_batch(&mut self, batch: Batch, context: &mut Context<'_>) -> bool {
-        let can_join = |it: &QueuedCommand| it.path == Path::Batch(batch) && it.blocker.is_none();
+    fn start_batch(&mut self, batch: BatchKind, context: &mut Context<'_>) -> bool {
+        let can_join =
+            |it: &QueuedCommand| it.path == CommandPath::Batch(batch) && it.blocker.is_none();
         let count = self
             .queued
             .iter()
@@ -114,7 +115,7 @@ impl Connection {
             it.step
         });
         match batch {
-            Batch::Set => {
+            BatchKind::Set => {
                 let mut sets = Vec::with_capacity(count);
                 sets.extend(steps.filter_map(|step| match step {
                     Step::Plain(key, Command::Set { value, ttl }, _) => {
@@ -125,7 +126,7 @@ impl Connection {
                 self.window
                     .start_batch(places, requests.set_batch(sets), context);
             }
-            Batch::Read(op) => {
+            BatchKind::Read(op) => {
                 let mut keys = Vec::with_capacity(count);
                 keys.extend(steps.filter_map(|step| match step {
                     Step::Plain(key, ..) => Some(key),
@@ -134,7 +135,7 @@ impl Connection {
                 self.window
                     .start_batch(places, requests.read_batch(op, keys), context);
             }
-            Batch::Update => {
+            BatchKind::Update => {
                 let mut updates = (Vec::with_capacity(count), Vec::with_capacity(count));
                 updates.extend(steps.filter_map(update_of));
                 self.window.start_batch(
@@ -143,7 +144,7 @@ impl Connection {
                     context,
                 );
             }
-            Batch::Evaluate => {
+            BatchKind::Evaluate => {
                 let mut reads = (Vec::with_capacity(count), Vec::with_capacity(count));
                 reads.extend(steps.filter_map(|step| match step {
                     Step::Call(key, call, caller) => Some((key, (call, caller))),

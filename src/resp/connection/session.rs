@@ -44,7 +44,7 @@ use crate::{
             scripts::ScriptStep,
             step::{Step, answer},
             transaction_limits::{TRANSACTION_BYTES_MAX, WATCHED_MAX},
-            transactions::{Item, Transaction, Watched},
+            transactions::{ClientTransaction, Item, Watched},
         },
         push::tracking::Tracking,
         wire::{
@@ -350,7 +350,7 @@ impl Session {
             let key = self.key(name.clone(), op)?;
             return Ok(Step::Call(key, call, self.next_caller()));
         }
-        let transaction = Transaction {
+        let transaction = ClientTransaction {
             items: vec![self.item(call)?],
             watched: Vec::new(),
             is_exec: false,
@@ -558,7 +558,7 @@ impl Session {
             self.before = Some(before);
         }
         self.attempted = Some(attempted).filter(|it| !it.is_empty());
-        Step::Transaction(Box::new(Transaction {
+        Step::Transaction(Box::new(ClientTransaction {
             items,
             watched,
             is_exec: true,

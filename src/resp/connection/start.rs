@@ -4,7 +4,7 @@ use std::{sync::Arc, task::Context};
 
 use super::{
     Connection, Event,
-    path::{Choice, Path, changes_of_one_key},
+    path::{Choice, CommandPath, changes_of_one_key},
     window::Place,
 };
 use crate::{
@@ -31,13 +31,13 @@ impl Connection {
         context: &mut Context<'_>,
     ) -> Option<Event> {
         match choice.path {
-            Path::LocalRead => self.read_locally(),
-            Path::SingleOwner => self.execute_as_single_owner(),
+            CommandPath::LocalRead => self.read_locally(),
+            CommandPath::SingleOwner => self.execute_as_single_owner(),
             _ if choice.count > 1 => {
                 self.start_together(choice, context);
                 self.push_replies()
             }
-            path if matches!(path, Path::Batch(_)) || choice.blocker.is_some() => {
+            path if matches!(path, CommandPath::Batch(_)) || choice.blocker.is_some() => {
                 let next = self.pending.pop_front()?;
                 let place = self
                     .window
@@ -81,11 +81,11 @@ impl Connection {
         &mut self,
         place: Place,
         (step, span): (Step, Option<Box<Span>>),
-        path: Path,
+        path: CommandPath,
         context: &mut Context<'_>,
     ) {
         let (requests, window) = (self.requests_at(place), &mut self.window);
-        match (span, path == Path::Transaction) {
+        match (span, path == CommandPath::Transaction) {
             (None, false) => window.start(place, step.run(requests), context),
             (None, true) => window.start(place, step.join(requests), context),
             (Some(span), false) => {
@@ -110,7 +110,7 @@ impl Connection {
         self.window.note_order(choice.order);
         let requests = self.requests(ReplyPlace::Combined);
         match (choice.path, &steps[0]) {
-            (Path::SameKey, Step::Call(key, _, caller)) => {
+            (CommandPath::SameKey, Step::Call(key, _, caller)) => {
                 let (key, caller) = (key.clone(), *caller);
                 let calls = steps.into_iter().filter_map(|step| match step {
                     Step::Call(_, call, _) => Some(call),
@@ -120,7 +120,7 @@ impl Connection {
                     .change_pipeline(key, KeyFunction::of(calls, Replies::Pipeline, caller));
                 self.window.start_batch(places, work, context);
             }
-            (Path::MultiGet, _) => {
+            (CommandPath::MultiGet, _) => {
                 let commands = steps.into_iter().filter_map(|step| match step {
                     Step::Each(database, Keys::Get(names), caller) => {
                         Some((database, names, caller))

@@ -18,7 +18,7 @@ use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
     requests::Requests,
-    transactions::{Item, Transaction},
+    transactions::{ClientTransaction, Item},
 };
 use crate::{
     coordinator::transaction::Need,
@@ -304,9 +304,9 @@ impl Blocked {
             [key] => requests.run_call(key.clone(), call, self.caller).await,
             _ => {
                 let items = vec![Item::Call(keys.to_vec(), call)];
-                Box::pin(requests.transact(Transaction {
+                Box::pin(requests.transact(ClientTransaction {
                     is_exec: false,
-                    ..Transaction::of_items(items, self.caller)
+                    ..ClientTransaction::of_items(items, self.caller)
                 }))
                 .await
             }

@@ -12,7 +12,7 @@ use futures_util::future::join_all;
 use super::{
     errors::{is_unavailable, is_unknown, refused},
     requests::{Form, Requests, Route, checked, key_of},
-    transactions::{Item, Transaction},
+    transactions::{ClientTransaction, Item},
 };
 use crate::{
     config::Isolation,
@@ -158,7 +158,7 @@ impl Requests {
         let (count, mut replies) = (items.len(), Vec::new());
         while items.len() > 0 {
             let part =
-                Transaction::of_items(items.by_ref().take(ATOMIC_KEYS_MAX).collect(), caller);
+                ClientTransaction::of_items(items.by_ref().take(ATOMIC_KEYS_MAX).collect(), caller);
             match self.with_new_deadline().transact(part).await {
                 Reply::Array(more) => replies.extend(more),
                 Reply::Error(first) if !replies.is_empty() => {
@@ -218,7 +218,7 @@ impl Requests {
         Some(
             match Box::pin(
                 self.with_new_deadline()
-                    .transact(Transaction::of_items(items, caller)),
+                    .transact(ClientTransaction::of_items(items, caller)),
             )
             .await
             {

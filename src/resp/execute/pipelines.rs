@@ -6,7 +6,7 @@ use super::{
     multi_key,
     requests::{Form, Requests, Route, checked},
     step::Step,
-    transactions::{Item, Transaction},
+    transactions::{ClientTransaction, Item},
 };
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -117,7 +117,7 @@ impl Requests {
         let Ok(counts) = counts else {
             return Err(steps);
         };
-        match Box::pin(self.transact(Transaction::of_items(items, caller))).await {
+        match Box::pin(self.transact(ClientTransaction::of_items(items, caller))).await {
             Reply::Array(replies) => {
                 let mut replies = replies.into_iter();
                 let reply_of = |(step, count): (&Step, usize)| match step {

@@ -26,7 +26,7 @@ use crate::{
             multi_key,
             requests::Route,
             step::Step,
-            transactions::{Item, Transaction},
+            transactions::{ClientTransaction, Item},
         },
         wire::{
             fault::Fault,
@@ -121,9 +121,9 @@ fn execute_rare(
             let Step::Script(script, _) = std::mem::replace(step, Step::Answer(Reply::Null)) else {
                 return None;
             };
-            let mut transaction = Transaction {
+            let mut transaction = ClientTransaction {
                 is_exec: false,
-                ..Transaction::of_items(vec![Item::Script(script)], caller)
+                ..ClientTransaction::of_items(vec![Item::Script(script)], caller)
             };
             let reply =
                 requests.transact(|owner| route.transact_as_single_owner(owner, &transaction));
@@ -142,7 +142,8 @@ fn execute_rare(
             {
                 return Some(OK);
             }
-            let transaction = Transaction::of_items(route.items_of(*database, keys).ok()?, *caller);
+            let transaction =
+                ClientTransaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match requests.transact(|owner| route.transact_as_single_owner(owner, &transaction))? {
                 Reply::Array(replies) => Some(multi_key::reply_of(keys, replies)),
                 reply => Some(reply),

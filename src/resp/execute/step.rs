@@ -8,7 +8,7 @@ use super::{
     errors::refused,
     requests::{Form, Requests, update_of},
     scripts::ScriptStep,
-    transactions::{Item, Transaction, Watched},
+    transactions::{ClientTransaction, Item, Watched},
 };
 use crate::{
     clock::BoxFuture,
@@ -46,7 +46,7 @@ pub(in crate::resp) enum Step {
     Ask(Database, Question),
     Watch(Vec<Watched>),
     /// Commands on several keys that are executed together.
-    Transaction(Box<Transaction>),
+    Transaction(Box<ClientTransaction>),
     Script(Box<ScriptStep>, Caller),
     /// A command that may wait for a key, such as BLPOP. A connection runs no other command at the same time.
     Block(Box<Blocked>),
@@ -236,7 +236,7 @@ impl Requests {
                 return reply;
             }
         }
-        let transaction = Transaction {
+        let transaction = ClientTransaction {
             items: vec![Item::Script(script)],
             watched: Vec::new(),
             is_exec: false,

@@ -35,7 +35,7 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use self::path::{KeyGroups, Path};
+use self::path::{KeyGroups, TransactionPath};
 use super::{
     absent_watches::State,
     errors::refused,
@@ -132,7 +132,7 @@ impl Item {
 }
 
 /// Commands that are executed together.
-pub(in crate::resp) struct Transaction {
+pub(in crate::resp) struct ClientTransaction {
     pub(in crate::resp) items: Vec<Item>,
     pub(in crate::resp) watched: Vec<Watched>,
     /// Whether this is an EXEC, whose reply is an array with the replies of all commands. Otherwise `items` has one
@@ -141,7 +141,7 @@ pub(in crate::resp) struct Transaction {
     pub(in crate::resp) caller: Caller,
 }
 
-impl Transaction {
+impl ClientTransaction {
     /// The key, if there is only one.
     pub(in crate::resp) fn single_key(&self) -> Option<&Key> {
         let first = self.declared_keys().next()?;
@@ -191,7 +191,7 @@ impl Transaction {
 }
 
 /// Combines the commands at these indexes, which all use the same key, into one atomic update of that key.
-fn function_of(transaction: &Transaction, places: &[usize]) -> KeyFunction {
+fn function_of(transaction: &ClientTransaction, places: &[usize]) -> KeyFunction {
     let calls = places
         .iter()
         .filter_map(|place| match &transaction.items[*place] {
@@ -231,7 +231,7 @@ impl Requests {
     }
 
     /// Executes a transaction. Its messages are published after its changes are stored.
-    pub(in crate::resp) async fn transact(&self, mut transaction: Transaction) -> Reply {
+    pub(in crate::resp) async fn transact(&self, mut transaction: ClientTransaction) -> Reply {
         if transaction.needs_watch_check(&self.route.guard.coordinator) {
             let watched =
                 Vec::from_iter(transaction.watched.iter().map(|it| (&it.key, &*it.state)));
@@ -259,12 +259,14 @@ impl Requests {
         reply
     }
 
-    async fn transact_without_messages(&self, transaction: Transaction) -> Reply {
+    async fn transact_without_messages(&self, transaction: ClientTransaction) -> Reply {
         let is_unleased = match self.route.path_of(&transaction, false, self.arrived) {
-            Path::InParts => return Box::pin(self.transact_in_parts(transaction)).await,
-            Path::ByKey(groups) => return self.transact_by_key(&transaction, groups).await,
-            Path::Unleased => true,
-            Path::SingleOwner | Path::Scheduled => false,
+            TransactionPath::InParts => return Box::pin(self.transact_in_parts(transaction)).await,
+            TransactionPath::ByKey(groups) => {
+                return self.transact_by_key(&transaction, groups).await;
+            }
+            TransactionPath::Unleased => true,
+            TransactionPath::SingleOwner | TransactionPath::Scheduled => false,
         };
         // The transaction may run together with those of other connections, so it must not wait for this one.
         let combined = Self {
@@ -280,7 +282,7 @@ impl Requests {
 
     /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
     /// as a transaction of their own.
-    async fn transact_in_parts(&self, transaction: Transaction) -> Reply {
+    async fn transact_in_parts(&self, transaction: ClientTransaction) -> Reply {
         let (mut replies, mut watched) = (Vec::new(), transaction.watched);
         let mut items = transaction.items.into_iter().peekable();
         loop {
@@ -288,7 +290,7 @@ impl Requests {
             let commands: Vec<Item> = std::iter::from_fn(|| items.next_if(is_command)).collect();
             // The first part checks the watched keys, even without commands.
             if !(commands.is_empty() && watched.is_empty()) {
-                let part = Transaction {
+                let part = ClientTransaction {
                     items: commands,
                     watched: std::mem::take(&mut watched),
                     is_exec: true,
@@ -317,7 +319,11 @@ impl Requests {
     }
 
     /// Executes the commands on each key as one atomic update of that key.
-    async fn transact_by_key(&self, transaction: &Transaction, groups: KeyGroups<'_>) -> Reply {
+    async fn transact_by_key(
+        &self,
+        transaction: &ClientTransaction,
+        groups: KeyGroups<'_>,
+    ) -> Reply {
         // If WATCH could not read a key, the transaction is aborted.
         if transaction.watched.iter().any(|it| it.state().is_none()) {
             return Reply::NullArray;

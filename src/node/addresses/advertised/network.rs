@@ -6,7 +6,7 @@ use shard_cache_membership::resolver::interfaces::{self, LocalAddress};
 
 /// Route to a seed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Route {
+pub(super) enum SeedRoute {
     /// The seed is another machine, and packets to it have this source address.
     Remote(IpAddr),
     /// The seed is this machine, which other nodes reach at this address.
@@ -36,14 +36,14 @@ impl Network {
 
     /// Route to a seed. `None` if the seed has a loopback address, or is unreachable from the addresses at which the
     /// node listens.
-    pub(super) fn route(&self, bound: IpAddr, seed: IpAddr) -> Option<Route> {
+    pub(super) fn route(&self, bound: IpAddr, seed: IpAddr) -> Option<SeedRoute> {
         if seed.is_loopback() || (bound.is_ipv4() && seed.is_ipv6()) {
             return None;
         }
         let from = (self.source)(seed)?;
         if from != seed {
             let is_usable = self.usable(bound).any(|local| local.ip == from);
-            return is_usable.then_some(Route::Remote(from));
+            return is_usable.then_some(SeedRoute::Remote(from));
         }
         // The seed is an address of this machine, but it may be a virtual address that an orchestrator assigns to all
         // nodes of a service. A virtual address has a prefix of 32 or 128 bits, and does not identify this node. In
@@ -59,7 +59,7 @@ impl Network {
                 .find(is_shared)
                 .map_or(seed, |local| local.ip),
         };
-        Some(Route::Own(own))
+        Some(SeedRoute::Own(own))
     }
 
     /// Finds the first seed on another machine for which this node's source address is not `advertised`. Returns the
@@ -74,9 +74,11 @@ impl Network {
         let mut other = None;
         for seed in seeds {
             match self.route(bound, seed.ip()) {
-                Some(Route::Remote(from) | Route::Own(from)) if from == advertised => return None,
-                Some(Route::Remote(from)) => other = other.or(Some((*seed, from))),
-                Some(Route::Own(_)) | None => {}
+                Some(SeedRoute::Remote(from) | SeedRoute::Own(from)) if from == advertised => {
+                    return None;
+                }
+                Some(SeedRoute::Remote(from)) => other = other.or(Some((*seed, from))),
+                Some(SeedRoute::Own(_)) | None => {}
             }
         }
         other

@@ -8,8 +8,8 @@ use crate::{
             requests::Route,
             transaction_limits::{SINGLE_OWNER_KEYS_MAX, SINGLE_OWNER_RUNS_MAX},
             transactions::{
-                Transaction,
-                path::Path,
+                ClientTransaction,
+                path::TransactionPath,
                 run::{check_limits, run},
             },
         },
@@ -23,9 +23,9 @@ impl Route {
     pub(in crate::resp) fn transact_as_single_owner(
         &self,
         owner: &SingleOwner<'_>,
-        transaction: &Transaction,
+        transaction: &ClientTransaction,
     ) -> Option<Reply> {
-        let Path::SingleOwner = self.path_of(transaction, true, owner.began()) else {
+        let TransactionPath::SingleOwner = self.path_of(transaction, true, owner.began()) else {
             return None;
         };
         let mut state = self.begin_state(transaction, [transaction].into_iter());

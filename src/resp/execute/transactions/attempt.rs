@@ -66,7 +66,7 @@ impl Plan {
     }
 }
 
-pub(super) struct Attempt<'a> {
+pub(super) struct GroupAttempt<'a> {
     requests: &'a Requests,
     group: &'a Arc<Group>,
     plan: &'a mut Plan,
@@ -77,7 +77,7 @@ pub(super) struct Attempt<'a> {
     tracked: Vec<TrackedRequest<'a>>,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a> GroupAttempt<'a> {
     pub(super) fn new(
         requests: &'a Requests,
         group: &'a Arc<Group>,

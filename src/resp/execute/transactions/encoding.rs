@@ -11,7 +11,7 @@ use shard_cache_proto::peer::{
 };
 
 use super::{
-    Item, Transaction, Watched,
+    ClientTransaction, Item, Watched,
     run::{Member, Results},
 };
 use crate::{
@@ -163,7 +163,7 @@ pub(super) fn decode_forward(
             .into_iter()
             .map(decode_item)
             .collect::<Option<_>>()?;
-        let transaction = Transaction {
+        let transaction = ClientTransaction {
             items,
             watched: watched.collect(),
             is_exec: it.exec,

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::{
-    Transaction, encoding,
+    ClientTransaction, encoding,
     run::{Member, Results, check_limits, run},
 };
 use crate::{
@@ -83,14 +83,14 @@ impl Group {
         })
     }
 
-    pub(super) fn transactions(&self) -> impl Iterator<Item = &Transaction> + Clone {
+    pub(super) fn transactions(&self) -> impl Iterator<Item = &ClientTransaction> + Clone {
         self.parts
             .iter()
             .flat_map(|it| &it.members)
             .map(|it| &it.transaction)
     }
 
-    pub(super) fn first(&self) -> &Transaction {
+    pub(super) fn first(&self) -> &ClientTransaction {
         &self.parts[0].members[0].transaction
     }
 
@@ -104,7 +104,7 @@ impl Group {
     }
 
     pub(super) fn may_write(&self) -> bool {
-        self.transactions().any(Transaction::may_write)
+        self.transactions().any(ClientTransaction::may_write)
     }
 
     pub(super) fn has_scripts(&self) -> bool {

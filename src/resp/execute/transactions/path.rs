@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use super::{Item, Transaction};
+use super::{ClientTransaction, Item};
 use crate::{
     clock::Monotonic,
     config::Isolation,
@@ -13,7 +13,7 @@ use crate::{
 /// Each key of a transaction, with the indexes of its commands.
 pub(super) type KeyGroups<'a> = Vec<(&'a Key, Vec<usize>)>;
 
-pub(in crate::resp::execute) enum Path<'a> {
+pub(in crate::resp::execute) enum TransactionPath<'a> {
     /// Synchronously on the store, because only this node owns the keys.
     SingleOwner,
     /// The transaction has questions, such as KEYS. The commands between two questions are a transaction of their own.
@@ -27,17 +27,17 @@ pub(in crate::resp::execute) enum Path<'a> {
 }
 
 impl Route {
-    /// `is_single_owner` is whether the caller can take [`Path::SingleOwner`].
+    /// `is_single_owner` is whether the caller can take [`TransactionPath::SingleOwner`].
     #[inline]
     pub(in crate::resp::execute) fn path_of<'a>(
         &self,
-        transaction: &'a Transaction,
+        transaction: &'a ClientTransaction,
         is_single_owner: bool,
         now: Monotonic,
-    ) -> Path<'a> {
+    ) -> TransactionPath<'a> {
         let is_question = |item: &Item| matches!(item, Item::Ask(..));
         if transaction.items.iter().any(is_question) {
-            return Path::InParts;
+            return TransactionPath::InParts;
         }
         if is_single_owner
             && transaction.items.len() <= SINGLE_OWNER_KEYS_MAX
@@ -45,7 +45,7 @@ impl Route {
             && !transaction.needs_watch_check(&self.guard.coordinator)
             && transaction.scripts().all(|script| script.is_known())
         {
-            return Path::SingleOwner;
+            return TransactionPath::SingleOwner;
         }
         let may_write = transaction.may_write();
         let is_contended = |key| self.joins_transactions(key, may_write, now);
@@ -57,11 +57,11 @@ impl Route {
             && is_by_key()
             && let Some(groups) = transaction.by_key()
         {
-            Path::ByKey(groups)
+            TransactionPath::ByKey(groups)
         } else if may_write || transaction.declared_keys().any(is_contended) {
-            Path::Scheduled
+            TransactionPath::Scheduled
         } else {
-            Path::Unleased
+            TransactionPath::Unleased
         }
     }
 
@@ -82,7 +82,7 @@ impl Route {
     }
 }
 
-impl Transaction {
+impl ClientTransaction {
     /// Groups the indexes of the commands by key, if each key can be handled on its own.
     ///
     /// That requires that each command has one key. It also requires that no key is watched, or that the only watched

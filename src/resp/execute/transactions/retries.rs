@@ -3,8 +3,8 @@
 use std::{sync::Arc, time::Duration};
 
 use super::{
-    Item, Transaction,
-    attempt::{Attempt, Plan},
+    ClientTransaction, Item,
+    attempt::{GroupAttempt, Plan},
     group::{Group, Part, PartResults},
     run::{Member, Results},
     unfinished::Unfinished,
@@ -43,7 +43,7 @@ impl Requests {
     /// them without leases.
     pub(super) async fn transact_on_several_keys(
         &self,
-        transaction: Transaction,
+        transaction: ClientTransaction,
         is_unleased: bool,
     ) -> Reply {
         let mut unknown_scripts = Vec::new();
@@ -119,7 +119,11 @@ impl Requests {
         // The first attempt would compete with the updates that have begun before it.
         guard
             .coordinator
-            .await_updates(group.transactions().flat_map(Transaction::declared_keys))
+            .await_updates(
+                group
+                    .transactions()
+                    .flat_map(ClientTransaction::declared_keys),
+            )
             .await;
         let mut end = guard.clock.monotonic() + RETRY_TIME;
         let end_of_leases =
@@ -194,7 +198,7 @@ impl Requests {
                     conflicts,
                     waiting_since,
                 };
-                match Box::pin(Attempt::new(self, group, plan, options).execute()).await {
+                match Box::pin(GroupAttempt::new(self, group, plan, options).execute()).await {
                     Err(Unfinished::Refused(refusal)) => return Err(refusal),
                     // A long run begins with leases.
                     Err(Unfinished::Long) if group.is_single() && !was_long => {}

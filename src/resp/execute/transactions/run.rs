@@ -1,6 +1,6 @@
 //! A *run* executes the commands of transactions once, on the values that have been read so far.
 
-use super::{Item, Transaction};
+use super::{ClientTransaction, Item};
 use crate::{
     collections::kind_of,
     coordinator::{Command, Ttl, transaction::Need},
@@ -63,22 +63,22 @@ impl Results {
 
 /// A transaction whose scripts have been looked up.
 pub(super) struct Member {
-    pub(super) transaction: Transaction,
+    pub(super) transaction: ClientTransaction,
     /// The error replies for scripts that cannot be run, such as an unknown SHA1, by ascending place.
     pub(super) unknown_scripts: Vec<(usize, Reply)>,
 }
 
 impl Route {
     /// Whether what a transaction reads matters for CLIENT TRACKING or a later EXEC of its connection.
-    pub(super) fn notes_reads(&self, transaction: &Transaction) -> bool {
+    pub(super) fn notes_reads(&self, transaction: &ClientTransaction) -> bool {
         self.tracked.is_some() || transaction.watched.is_empty() && !self.absent_watches.is_empty()
     }
 
     /// The state for the first run of transactions. Their declared keys are missing.
     pub(in crate::resp::execute) fn begin_state<'a>(
         &self,
-        first: &Transaction,
-        all: impl Iterator<Item = &'a Transaction>,
+        first: &ClientTransaction,
+        all: impl Iterator<Item = &'a ClientTransaction>,
     ) -> TransactionState {
         let mut state = TransactionState::new(Context {
             now_millis: self.guard.coordinator.now_millis(),
@@ -121,7 +121,7 @@ impl Item {
 
 /// Runs a transaction. The results are valid only if nothing is missing afterwards, and if the run was not long.
 pub(in crate::resp::execute) fn run(
-    transaction: &Transaction,
+    transaction: &ClientTransaction,
     unknown_scripts: &[(usize, Reply)],
     limit: &mut ReplyLimit,
     mut state: TransactionState,

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use super::{Attempt, Unfinished};
+use super::{GroupAttempt, Unfinished};
 use crate::{
     coordinator::{
         Command,
@@ -19,7 +19,7 @@ use crate::{
 const LOADED_KEYS: usize = PROMISED_KEYS_MAX;
 const LOADED_VALUES: usize = 128;
 
-impl<'a> Attempt<'a> {
+impl<'a> GroupAttempt<'a> {
     pub(super) async fn read(
         &mut self,
         reads: &[(Key, Need, Locking)],

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use futures_util::future::join_all;
 
-use super::Attempt;
+use super::GroupAttempt;
 use crate::{
     coordinator::{
         Command, CommandResult,
@@ -14,7 +14,7 @@ use crate::{
     resp::execute::{transaction_limits::CONCURRENT_REQUESTS, transactions::Item},
 };
 
-impl Attempt<'_> {
+impl GroupAttempt<'_> {
     /// Holds back the invalidations of keys, and watches them if the client keeps copies.
     pub(super) async fn begin_tracking(&mut self, reads: &[(Key, Need, Locking)]) {
         let Some(tracked) = &self.requests.route.tracked else {
