@@ -11,17 +11,13 @@ M failed".
 
 import argparse
 import contextlib
-import functools
-import json
 import os
 import pathlib
 import re
 import shutil
 import subprocess
 import sys
-import time
 from collections.abc import Callable, Iterator
-from typing import Any
 
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
@@ -32,10 +28,6 @@ import wire  # noqa: E402
 from tally import Tally, equal  # noqa: E402
 
 HERE = pathlib.Path(__file__).resolve().parent
-# The results of Redis 7.0 for the Lua scripts of known libraries. Each script is identified by its SHA-1. Each example has
-# the value and its TTL in seconds (0: no expiry), the arguments, the reply, and the value and TTL afterwards.
-SCRIPTS = HERE / "scripts.json"
-KNOWN = servers.ROOT / "crates" / "redis" / "src" / "scripts" / "known.rs"
 # The requirements files. Each gets its own virtual environment.
 REQUIREMENTS = ("requirements", "requirements-5")
 # Debian's packages of the Node.js client and its dependencies.
@@ -120,28 +112,6 @@ class Programs:
         assert "rror" not in output, output
         equal(self.cli("get", "counter:__rand_int__"), f"{REQUESTS}\n")
 
-    def script(self, script: dict[str, Any]) -> None:
-        """Checks that a library's Lua script has the same reply and effect as in Redis 7.0."""
-        began = time.monotonic()
-        wrong = []
-        with contextlib.closing(wire.Connection(self.nodes[0])) as connection:
-            def call(*words: object) -> wire.Reply:
-                return connection.call(*(str(word).encode() for word in words))
-
-            for before, seconds, arguments, *expected in script["answers"]:
-                call("DEL", "k")
-                if before is not None:
-                    call("SET", "k", before, *(["EX", seconds] if seconds else []))
-                reply = call("EVALSHA", script["sha1"], 1, "k", *arguments)
-                after, left = call("GET", "k"), call("TTL", "k").number or 0
-                found = [as_recorded(reply), as_recorded(after), left]
-                # The TTL may be lower by the elapsed time.
-                if left > 0 and 0 <= expected[2] - left <= time.monotonic() - began + 1:
-                    found[2] = expected[2]
-                if found != expected:
-                    wrong.append(f"{before!r} with TTL {seconds} s, {arguments}: {found} instead of {expected}")
-        assert not wrong, "\n    ".join(["value and TTL, arguments: reply, value and TTL afterwards", *wrong])
-
     def checks(self) -> Iterator[tuple[str, Callable[[], object]]]:
         yield "redis-cli: commands, -3, -n, -x, --json", self.plain
         yield "redis-cli --scan", self.scan
@@ -149,24 +119,6 @@ class Programs:
         yield "redis-cli --latency", self.latency
         yield "redis-cli --pipe", self.pipe
         yield f"redis-benchmark -t {BENCHMARK}", self.benchmark
-        for script in json.loads(SCRIPTS.read_text()):
-            what = f"script {script['sha1'][:8]}, {script['sent_by']}: {script['for']}"
-            yield what, functools.partial(self.script, script)
-        yield "scripts.json covers all known scripts", all_scripts_tested
-
-
-def all_scripts_tested() -> None:
-    known = re.findall(r'"([0-9a-f]{40})"', KNOWN.read_text())
-    tested = [script["sha1"] for script in json.loads(SCRIPTS.read_text())]
-    equal(sorted(known), sorted(tested))
-
-
-def as_recorded(reply: wire.Reply) -> object:
-    """Converts a reply to the format of scripts.json. Removes the position in the script from errors."""
-    if reply.value is None or reply.kind == b":":
-        return reply.number
-    text = reply.data.decode(errors="replace")
-    return text if reply.kind == b"$" else reply.kind.decode() + text.split(" script: ")[0]
 
 
 def others() -> list[tuple[str, list[str], dict[str, str]]]:
@@ -209,8 +161,7 @@ def main() -> int:
     tally = Tally()
     with nodes_of(arguments, redis) as nodes:
         for what, check in Programs(redis, nodes).checks():
-            # A real Redis only knows scripts that were loaded before.
-            if re.search(arguments.only, what) and not (arguments.itself and what.startswith("script ")):
+            if re.search(arguments.only, what):
                 tally.check(what, check)
         for clients, command, variables in programs:
             whole = [*command, arguments.only, *(f"{host}:{port}" for host, port in nodes)]

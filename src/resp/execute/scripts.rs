@@ -36,7 +36,6 @@ use crate::{
         },
         scripts::{
             cache::Scripts,
-            known,
             lua::{self, Script},
         },
         wire::{
@@ -241,12 +240,7 @@ impl ScriptStep {
         let scripts = &self.port.scripts;
         match &self.name {
             ScriptName::Text(text) => scripts.load(text).map(Some),
-            ScriptName::Digest(digest) => match (scripts.find(digest), known::find(digest)) {
-                (None, Some(text)) if self.keys.len() == 1 => {
-                    scripts.load(text.as_bytes()).map(Some)
-                }
-                (found, _) => Ok(found),
-            },
+            ScriptName::Digest(digest) => Ok(scripts.find(digest)),
         }
     }
 
@@ -377,7 +371,6 @@ impl Requests {
         let mut replies = Vec::with_capacity(digests.len());
         for digest in digests {
             let is_known = scripts.find(&digest).is_some()
-                || known::find(&digest).is_some()
                 || match self.ask(key_of_script(&digest), Command::Exists).await {
                     Ok(done) => done.found,
                     Err(refusal) => return refused(&refusal),
