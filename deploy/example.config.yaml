@@ -174,9 +174,6 @@ server:
     # nodes form the first ring of a cluster, they also wait this long, so that
     # members of an existing ring can reconnect.
     reconnect_max: 1s
-    # Has no effect; frames, stream and unary are accepted so that existing
-    # configurations stay valid.
-    link: frames
   # Whether the client port supports gRPC server reflection, through which tools
   # such as grpcurl learn the API.
   reflection: true

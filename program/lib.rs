@@ -3,13 +3,3 @@
 pub mod cli;
 
 pub use shard_cache_node::*;
-
-/// The released paths of [`frontend`], [`grpc`] and [`peer`].
-#[doc(hidden)]
-pub mod api {
-    pub use crate::{frontend::*, grpc::*, peer};
-
-    pub mod serve {
-        pub use crate::{frontend::OtherProtocol, grpc::serve::*};
-    }
-}

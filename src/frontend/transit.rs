@@ -46,9 +46,6 @@ pub const WAITING_BYTES_MAX: usize = 64 * 1024 * 1024;
 /// higher. This protects nodes with little memory, because the memory guard may evict entries to make room for waiting
 /// messages.
 const WAITING_SHARE: u64 = 8;
-/// Has no effect. It remains for programs that name it.
-#[doc(hidden)]
-pub const WAITING_EXEMPT_MAX: i64 = 8 * 1024 * 1024;
 /// HTTP/2 window of a stream: the bytes that a client may send before the node reads them. A message that waits for a
 /// reservation has received up to this much. A larger window allows more throughput over long distances.
 pub const STREAM_WINDOW_BYTES: u32 = 512 * 1024;

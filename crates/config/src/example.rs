@@ -13,6 +13,9 @@ use super::{
 /// Width of the example file, in characters.
 const WIDTH: usize = 80;
 
+/// A field without effect. Nodes accept it, because the example file of 1.0.0 contains it.
+const OBSOLETE: &str = "server.peer.link";
+
 const HEADER: &str = "\
 # Configuration of a shard-cache node: every field with its default. Fields that
 # are commented out have no fixed default, and show an example value.
@@ -30,7 +33,8 @@ const HEADER: &str = "\
 pub fn example() -> String {
     let tree = Config::default().to_value();
     let mut out = HEADER.to_owned();
-    for (index, entry) in ENTRIES.iter().enumerate() {
+    let entries = ENTRIES.iter().filter(|entry| entry.path != OBSOLETE);
+    for (index, entry) in entries.enumerate() {
         if depth(entry) == 0 && index > 0 {
             out.push('\n');
         }

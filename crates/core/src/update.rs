@@ -322,21 +322,10 @@ impl NotUpdated {
 /// Applies `updates` to the current record in order. `newest` is the newest version that the owners know, and can
 /// belong to a deleted or expired value. `versions` has one version for each update, and each must be above `newest`.
 /// Returns the resulting record, which has the last of `versions`, and the outcome of each update.
-#[must_use]
-pub fn apply_all(
-    updates: &[&Update],
-    found: (Option<Record>, Option<Version>),
-    versions: &[Version],
-    limits: ValueLimits,
-) -> (Record, Vec<UpdateOutcome>) {
-    apply_admitted(updates, (found.0, found.1, 0), versions, limits, |_, _| {
-        true
-    })
-}
-
-/// Like [`apply_all`], but skips each change that `admit` rejects. `admit` gets the index of the update and its new
-/// record. The outcome of a skipped update is a placeholder, which the caller must replace with an error. Functions
-/// get `mark_millis` in their [`Input`].
+///
+/// Skips each change that `admit` rejects. `admit` gets the index of the update and its new record. The outcome of a
+/// skipped update is a placeholder, which the caller must replace with an error. Functions get `mark_millis` in their
+/// [`Input`].
 #[must_use]
 pub fn apply_admitted(
     updates: &[&Update],

@@ -385,8 +385,8 @@ mod tests {
     }
 
     #[test]
-    fn released_module_names_are_translated_and_errors_quote_them_unchanged() {
-        let shown = parse("info,shard_cache::handoff=debug").expect("directives");
+    fn module_names_are_translated_and_errors_quote_them_unchanged() {
+        let shown = parse("info,shard_cache::hints=debug").expect("directives");
         let present = "shard_cache_replication::hints=debug";
         assert!(shown.to_string().contains(present), "{shown}");
         let refused = parse("shard_cache::hints=loud").expect_err("no level");

@@ -222,8 +222,6 @@ metrics! {
     /// Operations that this node, as the coordinator, could not send to an owner, because its send queue for this owner
     /// was full.
     link_queue_full: Counter,
-    /// Always 0. Only earlier releases hold operations for other nodes.
-    link_hold: Gauge<f64, AtomicU64> = "link_hold_seconds",
     /// Records that this node copied from the owners of its future slots, before it entered the ring.
     pulled_records: Counter,
     /// Pages of records that this node copied from the owners of its future slots, before it entered the ring.
