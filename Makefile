@@ -213,7 +213,7 @@ race: ## Explore thread interleavings of the store and the pending table with sh
 	fi
 
 UPGRADE ?=
-upgrade: ## Test rolling upgrades from released versions and downgrades under load, without loss of acknowledged writes
+upgrade: ## Test a rolling upgrade from the last release and a downgrade under load, without loss of acknowledged writes
 	@CARGO="$(CARGO)" $(PYTHON) tests/upgrade.py $(UPGRADE) $(OR_SKIPPED)
 
 # Coverage instrumentation for libFuzzer. Works with stable Rust.

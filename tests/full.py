@@ -30,9 +30,7 @@ import upgrade  # noqa: E402
 
 ROOT = pathlib.Path(__file__).resolve().parent.parent
 RESULTS = ROOT / os.environ.get("CARGO_TARGET_DIR", "target") / "results"
-# The oldest release and the last three. `make upgrade` tests all.
-UPGRADED = [upgrade.RELEASED[0], *upgrade.RELEASED[-3:]]
-MAKE = [os.environ.get("MAKE", "make"), "--no-print-directory", "NODE_BUILD=build", f"UPGRADE={' '.join(UPGRADED)}"]
+MAKE = [os.environ.get("MAKE", "make"), "--no-print-directory", "NODE_BUILD=build"]
 # Variables that select parts, and do not change their results.
 SELECTORS = {"PARTS", "ANEW", "SKIP_MARKER"}
 
@@ -59,7 +57,7 @@ CORRECTNESS = {
     "lint-features": CODE_ONLY,
     "race": CODE_ONLY,
     "fuzz": CODE_ONLY,
-    "upgrade": Part("released commits", reads_manual=False),
+    "upgrade": Part("released commit", reads_manual=False),
     "model": CODE_ONLY,
     "sim": CODE_ONLY,
     "sim-disks": CODE_ONLY,
@@ -99,8 +97,8 @@ def absent(need: str | None) -> str | None:
     """Returns an error message if this tool is not available."""
     if need is None:
         return None
-    if need == "released commits":
-        return next(filter(None, map(upgrade.absent, UPGRADED)), None)
+    if need == "released commit":
+        return upgrade.absent()
     if need == "redis and memcached":
         return absent("redis-server") or absent("memcached")
     if shutil.which(need) is None:

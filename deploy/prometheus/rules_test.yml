@@ -197,42 +197,6 @@ tests:
       - alertname: MembershipDisagreement
         eval_time: 9m
         exp_alerts: []
-  # MembershipDisagreement: compares nodes of older releases, which export no cluster id
-  - interval: 1m
-    input_series:
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="same", instance="n1:8081"}'
-        values: '7x9'
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="same", instance="n2:8081"}'
-        values: '7x9'
-      - series: 'shardcache_cluster_info{job="shard-cache", namespace="same", instance="n2:8081", cluster_id="a"}'
-        values: '1x9'
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="mixed", instance="n1:8081"}'
-        values: '7x9'
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="mixed", instance="n2:8081"}'
-        values: '8x9'
-      - series: 'shardcache_cluster_info{job="shard-cache", namespace="mixed", instance="n2:8081", cluster_id="a"}'
-        values: '1x9'
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="old", instance="n1:8081"}'
-        values: '7x9'
-      - series: 'shardcache_membership_view_hash{job="shard-cache", namespace="old", instance="n2:8081"}'
-        values: '8x9'
-    alert_rule_test:
-      - alertname: MembershipDisagreement
-        eval_time: 9m
-        exp_alerts:
-          - exp_labels:
-              severity: "page"
-              job: "shard-cache"
-              namespace: "mixed"
-            exp_annotations: &disagreement
-              summary: "The nodes of shard-cache have different views of the membership"
-              description: "A network partition is likely. Requests fail on a side without a quorum."
-              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#membershipdisagreement
-          - exp_labels:
-              severity: "page"
-              job: "shard-cache"
-              namespace: "old"
-            exp_annotations: *disagreement
   # SlotsLost: fires for declared losses, and for losses that wait for an operator
   - interval: 1m
     input_series:
@@ -611,26 +575,6 @@ tests:
               summary: "n1:8081 delays deletes and updates, because its tombstones are at their limit"
               description: They fail at their deadline if the node cannot compare its values with other owners.
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#tombstonesfull
-  # ValuesRemovedByOldMember
-  - interval: 1m
-    input_series:
-      - series: 'shardcache_tombstone_floors_raised_total{job="shard-cache", instance="n1:8081"}'
-        values: '0 0 0 1x3'
-    alert_rule_test:
-      - alertname: ValuesRemovedByOldMember
-        eval_time: 2m
-        exp_alerts: []
-      - alertname: ValuesRemovedByOldMember
-        eval_time: 4m
-        exp_alerts:
-          - exp_labels:
-              severity: "page"
-              job: "shard-cache"
-              instance: "n1:8081"
-            exp_annotations:
-              summary: "n1:8081 has removed values because the tombstones of an older release overflowed"
-              description: Clients get misses for keys that they have not deleted.
-              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#valuesremovedbyoldmember
   # PersistenceFailed
   - interval: 1m
     input_series:

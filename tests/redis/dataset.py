@@ -33,8 +33,8 @@ def execute(connection: wire.Connection, line: str) -> wire.Reply:
     return reply
 
 
-def basic_writes(step: int) -> Iterator[str]:
-    """Commands that all releases with a data directory execute. Each step changes the keys of the earlier ones."""
+def writes(step: int) -> Iterator[str]:
+    """Commands on all types of values. Each step changes the keys of the earlier ones."""
     expiry = EXPIRY_MILLIS + 1000 * step
     yield from (f"SET plain:{number} {step}" for number in range(step, 100))
     yield f"DEL plain:{step}"
@@ -54,10 +54,6 @@ def basic_writes(step: int) -> Iterator[str]:
     yield f'SCRIPT LOAD "{SCRIPT}"'
     yield from ("SELECT 1", f"SET database:{step} 1", "SELECT 2", "SET flushed 1", "FLUSHDB", f"SET kept:{step} 1")
     yield "SELECT 0"
-
-
-def later_writes(step: int) -> Iterator[str]:
-    """Like `basic_writes`, for the values that need log format 4."""
     yield f'APPEND string:large "{step}"*1200000'
     for name, size in SIZES.items():
         yield from (f"HSET fields:{name} " + " ".join(f"{step}:{number} 1" for number in range(size)),
@@ -73,10 +69,10 @@ def later_writes(step: int) -> Iterator[str]:
     yield f"GEOADD places 13.{step} 38.1 place{step}"
 
 
-def write(address: servers.Address, step: int, *, has_streams: bool = True) -> None:
+def write(address: servers.Address, step: int) -> None:
     """Creates the keys in step 0, and changes them in later steps."""
     with contextlib.closing(wire.Connection(address)) as connection:
-        for line in (*basic_writes(step), *(later_writes(step) if has_streams else ())):
+        for line in writes(step):
             execute(connection, line)
 
 

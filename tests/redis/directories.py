@@ -1,11 +1,10 @@
 #!/usr/bin/env python3
-"""Tests which data directories survive an upgrade from a released binary, and a rollback to it.
+"""Tests that data directories survive an upgrade from a released binary, and a rollback to it.
 
-    directories.py [--only PATTERN] --log-format N RELEASED_BINARY BINARY
+    directories.py [--only PATTERN] RELEASED_BINARY BINARY
 
-N is the newest log format of the released binary. Rollbacks are tested from format 4 on. Unless a check says
-"rolling", all nodes stop before the first one starts, so that no node can copy its data from a running peer. The last line
-is "N passed, M failed".
+Unless a check says "rolling", all nodes stop before the first one starts, so that no node can copy its data from a running
+peer. The last line is "N passed, M failed".
 """
 
 import argparse
@@ -24,17 +23,12 @@ sys.dont_write_bytecode = True
 import dataset  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
-from durable_cluster import DurableCluster, run  # noqa: E402
+from durable_cluster import DurableCluster  # noqa: E402
 from launcher import until  # noqa: E402
 from tally import equal, run_checks  # noqa: E402
 
-# The log format that the current binary writes with default settings. It is the first with streams.
-DEFAULT_FORMAT = 4
-# The log format of clusters with REDIS_HASH. Releases that read it also know REPLICA_SETS.
-REDIS_HASH_FORMAT = 5
 REPLICA_SETS = "--set=node.replica_set=ordinal"
 REDIS_HASH = "--set=cluster.key_hash=redis"
-INVALID_CONFIGURATION = 7
 # The clients of transactions. Each two share their keys and use different nodes, so that the sequencer takes part.
 CLIENTS = 12
 KEYS_PER_TRANSACTION = 4
@@ -45,18 +39,12 @@ LARGE_ELEMENT = b"x" * (9 << 20)
 class Binaries(NamedTuple):
     released: pathlib.Path
     current: pathlib.Path
-    # The newest log format of the released binary.
-    log_format: int
-
-    @property
-    def has_streams(self) -> bool:
-        return self.log_format >= DEFAULT_FORMAT
 
 
-def write(cluster: DurableCluster, step: int, *, has_streams: bool = True) -> dataset.Contents:
+def write(cluster: DurableCluster, step: int) -> dataset.Contents:
     """Changes the dataset, and returns it."""
     address = cluster.nodes[step % len(cluster.nodes)].client()
-    dataset.write(address, step, has_streams=has_streams)
+    dataset.write(address, step)
     return dataset.read(address)
 
 
@@ -67,7 +55,7 @@ def compare(cluster: DurableCluster, expected: dataset.Contents) -> None:
 
 def await_checkpoints(cluster: DurableCluster) -> None:
     """Overwrites a key until checkpoints have replaced all present segments."""
-    present = list(cluster.segments())
+    present = cluster.segments()
     with contextlib.closing(wire.Connection(cluster.nodes[0].client())) as connection:
         def are_replaced() -> bool:
             # The log stores only the differences between similar values.
@@ -79,24 +67,24 @@ def await_checkpoints(cluster: DurableCluster) -> None:
 
 
 def reopen(stack: contextlib.ExitStack, writer: pathlib.Path, readers: list[pathlib.Path], how: signal.Signals,
-           *settings: str, has_streams: bool) -> None:
+           *settings: str) -> None:
     """Each reader opens the logs of its predecessor, which have checkpoints and later changes, and changes all values."""
     cluster = DurableCluster(stack, writer, *settings)
-    write(cluster, 0, has_streams=has_streams)
+    write(cluster, 0)
     await_checkpoints(cluster)
     for step, reader in enumerate(readers, 1):
-        expected = write(cluster, step, has_streams=has_streams)
+        expected = write(cluster, step)
         cluster.restart(how, reader, *settings)
         compare(cluster, expected)
-    compare(cluster, write(cluster, len(readers) + 1, has_streams=has_streams))
+    compare(cluster, write(cluster, len(readers) + 1))
 
 
 def upgrade(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals, *settings: str) -> None:
-    reopen(stack, binaries.released, [binaries.current], how, *settings, has_streams=binaries.has_streams)
+    reopen(stack, binaries.released, [binaries.current], how, *settings)
 
 
 def rollback(stack: contextlib.ExitStack, binaries: Binaries, how: signal.Signals, *settings: str) -> None:
-    reopen(stack, binaries.current, [binaries.released, binaries.current], how, *settings, has_streams=True)
+    reopen(stack, binaries.current, [binaries.released, binaries.current], how, *settings)
 
 
 def rolling_rollback(stack: contextlib.ExitStack, binaries: Binaries, *settings: str, count: int = 3) -> None:
@@ -169,45 +157,6 @@ def large_element(stack: contextlib.ExitStack, binaries: Binaries) -> None:
         compare(cluster, expected)
 
 
-def assert_refuses(cluster: DurableCluster, binary: pathlib.Path, setting: str) -> None:
-    """Checks that a node exits because of an unknown setting, and leaves its log unchanged."""
-    before = cluster.segments()
-    done = run(*cluster.command(0, binary, [setting]), "--grpc-port=0", "--http-port=0", "--gossip-port=0")
-    equal(done.returncode, INVALID_CONFIGURATION)
-    assert setting.split("=")[1].split(".")[1] in done.stderr, done.stderr
-    assert cluster.segments() == before, "the log has changed"
-
-
-def replica_sets(stack: contextlib.ExitStack, binaries: Binaries) -> None:
-    cluster = DurableCluster(stack, binaries.current, REPLICA_SETS, count=6)
-    expected = write(cluster, 0)
-    cluster.stop(signal.SIGTERM)
-    assert_refuses(cluster, binaries.released, REPLICA_SETS)
-    cluster.restart(signal.SIGTERM, binaries.released)
-    compare(cluster, expected)
-
-
-def newer_format(stack: contextlib.ExitStack, binaries: Binaries) -> None:
-    """The released nodes set the logs aside and start empty. `data restore` brings all keys back."""
-    cluster = DurableCluster(stack, binaries.current, REDIS_HASH)
-    expected = write(cluster, 0)
-    cluster.stop(signal.SIGTERM)
-    assert_refuses(cluster, binaries.released, REDIS_HASH)
-    before = cluster.segments()
-    cluster.start(binaries.released)
-    with contextlib.closing(wire.Connection(cluster.nodes[0].client())) as connection:
-        equal(dataset.execute(connection, "KEYS *").items, ())
-    cluster.stop(signal.SIGTERM)
-    after = cluster.segments()
-    for path, data in before.items():
-        assert after.get(path.with_name(f"{path.name}.aside-1-newer_format")) == data, f"{path} is not set aside: {[*after]}"
-    for directory in cluster.directories:
-        done = run(binaries.current, "data", "restore", directory)
-        assert done.returncode == 0, done.stderr
-    cluster.restart(signal.SIGTERM, binaries.current, REDIS_HASH)
-    compare(cluster, expected)
-
-
 def in_stack(check: Callable[..., None], *arguments: object, **options: object) -> None:
     with contextlib.ExitStack() as stack:
         check(stack, *arguments, **options)
@@ -217,8 +166,6 @@ def checks(binaries: Binaries) -> Iterator[tuple[str, Callable[[], object]]]:
     check = functools.partial(functools.partial, in_stack)
     for how in (signal.SIGTERM, signal.SIGKILL):
         yield f"upgrade after {how.name}", check(upgrade, binaries, how)
-    if not binaries.has_streams:
-        return
     yield "upgrade with unfinished transactions", check(unfinished_transactions, binaries.released, binaries.current)
     for how in (signal.SIGTERM, signal.SIGKILL):
         yield f"rollback after {how.name}", check(rollback, binaries, how)
@@ -226,23 +173,18 @@ def checks(binaries: Binaries) -> Iterator[tuple[str, Callable[[], object]]]:
     yield "rollback with unfinished transactions", check(unfinished_transactions, binaries.current, binaries.released)
     yield "rollback with an element above 8 MiB", check(large_element, binaries)
     yield "rolling rollback with replica sets", check(rolling_rollback, binaries, REPLICA_SETS, count=6)
-    if binaries.log_format >= REDIS_HASH_FORMAT:
-        yield "upgrade with Redis hash slots", check(upgrade, binaries, signal.SIGKILL, REDIS_HASH)
-        yield "rollback with Redis hash slots", check(rollback, binaries, signal.SIGKILL, REDIS_HASH)
-    else:
-        yield "rollback with replica sets", check(replica_sets, binaries)
-        yield "rollback with Redis hash slots sets the logs aside", check(newer_format, binaries)
+    yield "upgrade with Redis hash slots", check(upgrade, binaries, signal.SIGKILL, REDIS_HASH)
+    yield "rollback with Redis hash slots", check(rollback, binaries, signal.SIGKILL, REDIS_HASH)
 
 
 def main() -> int:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("released", type=pathlib.Path)
     parser.add_argument("binary", type=pathlib.Path)
-    parser.add_argument("--log-format", type=int, required=True, metavar="N")
     parser.add_argument("--only", metavar="PATTERN", default="", help="run only the checks whose names match")
     given = parser.parse_args()
     servers.stop_on_signals()
-    binaries = Binaries(given.released.resolve(), given.binary.resolve(), given.log_format)
+    binaries = Binaries(given.released.resolve(), given.binary.resolve())
     return run_checks(checks(binaries), given.only, lambda: None)
 
 

@@ -25,15 +25,6 @@ def run(*command: str | pathlib.Path) -> "subprocess.CompletedProcess[str]":
                           timeout=launcher.COMMAND_SECONDS)
 
 
-def await_healthy(nodes: Sequence[launcher.Node]) -> None:
-    """Waits until the nodes are healthy, and agree on the ring."""
-    for node in nodes:
-        node.await_ready()
-    for node in nodes:
-        done = run(node.command[0], "cluster", "health", f"--wait={WAIT_SECONDS}s", "--endpoint", node.addresses["grpc"])
-        assert done.returncode == 0, f"the cluster is not healthy: {done.stdout}{done.stderr}"
-
-
 class DurableCluster:
     """Nodes that end with `stack`. `settings` are flags that apply until the next restart."""
 
@@ -53,7 +44,12 @@ class DurableCluster:
                 f"--min-members={len(self.directories)}", f"--data-dir={self.directories[index]}", *settings]
 
     def await_healthy(self) -> None:
-        await_healthy(self.nodes)
+        """Waits until the nodes are healthy, and agree on the ring."""
+        for node in self.nodes:
+            node.await_ready()
+        for node in self.nodes:
+            done = run(node.command[0], "cluster", "health", f"--wait={WAIT_SECONDS}s", "--endpoint", node.addresses["grpc"])
+            assert done.returncode == 0, f"the cluster is not healthy: {done.stdout}{done.stderr}"
 
     def stop(self, how: signal.Signals, nodes: Sequence[launcher.Node] = ()) -> None:
         """Stops these nodes at once, by default all."""
@@ -66,16 +62,12 @@ class DurableCluster:
         ended = dataclasses.replace(self.nodes[index], command=self.command(index, binary, settings))
         self.nodes[index] = self.stack.enter_context(launcher.restarted(ended, is_awaited=False))
 
-    def start(self, binary: pathlib.Path, *settings: str) -> None:
-        """Starts all nodes, which must be stopped."""
-        for index in range(len(self.nodes)):
-            self.launch(index, binary, settings)
-        self.await_healthy()
-
     def restart(self, how: signal.Signals, binary: pathlib.Path, *settings: str) -> None:
         """Stops all nodes, and then starts them. Each must continue with its log."""
         self.stop(how)
-        self.start(binary, *settings)
+        for index in range(len(self.nodes)):
+            self.launch(index, binary, settings)
+        self.await_healthy()
         for node in self.nodes:
             assert_continues(node, how)
 
@@ -89,9 +81,9 @@ class DurableCluster:
         self.await_healthy()
         assert_continues(self.nodes[index], signal.SIGTERM)
 
-    def segments(self) -> dict[pathlib.Path, bytes]:
+    def segments(self) -> list[pathlib.Path]:
         """The files of the logs, including those that are set aside."""
-        return {path: path.read_bytes() for directory in self.directories for path in directory.glob("*.wal*")}
+        return [path for directory in self.directories for path in directory.glob("*.wal*")]
 
 
 def assert_continues(node: launcher.Node, how: signal.Signals) -> None:

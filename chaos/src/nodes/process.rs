@@ -21,7 +21,7 @@ pub(crate) struct NodeProcess {
     pub(crate) addresses: Addresses,
     /// The network namespace of the process. `None` for the namespace of this process.
     pub(super) namespace: Option<String>,
-    /// The data directory, which the node gets if its release supports one.
+    /// The data directory. `None` if the node keeps its data only in memory.
     pub(crate) data_dir: Option<PathBuf>,
     /// Log file. Every start appends to it.
     pub(super) log: PathBuf,
@@ -48,21 +48,11 @@ impl NodeProcess {
         // The node gets its own process group, so that Ctrl-C at the terminal reaches only this tool, which then stops
         // the nodes.
         command.args(&self.arguments).process_group(0);
-        if let Some(directory) = &self.data_dir
-            && self.supports_data_dir()?
-        {
+        if let Some(directory) = &self.data_dir {
             command.arg("--data-dir").arg(directory);
         }
         self.process = Some(Process::start(&self.name, command, &self.log)?);
         Ok(())
-    }
-
-    fn supports_data_dir(&self) -> anyhow::Result<bool> {
-        let help = launcher::command(&self.binary)
-            .args(["serve", "--help"])
-            .output();
-        let help = help.with_context(|| format!("cannot run {}", self.binary.display()))?;
-        Ok(String::from_utf8_lossy(&help.stdout).contains("--data-dir"))
     }
 
     /// Waits until the process responds.

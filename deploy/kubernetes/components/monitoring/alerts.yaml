@@ -77,18 +77,11 @@ spec:
 
         - alert: MembershipDisagreement
           # Compares the hashes of the membership views within a cluster. If several clusters have the same labels, the
-          # cluster id distinguishes them. Nodes of older releases do not export the id. They are compared with all nodes
-          # that have the same labels, unless these have several ids.
+          # cluster id distinguishes them.
           expr: >-
             count by (job, namespace, cluster, cluster_id) (
             count_values by (job, namespace, cluster, cluster_id) ("hash",
             shardcache_membership_view_hash * ignoring (cluster_id) group_right () shardcache_cluster_info)) > 1
-            or on (job, namespace, cluster)
-            count by (job, namespace, cluster) (
-            count_values by (job, namespace, cluster) ("hash", shardcache_membership_view_hash)) > 1
-            unless on (job, namespace, cluster)
-            count by (job, namespace, cluster) (
-            count by (job, namespace, cluster, cluster_id) (shardcache_cluster_info)) > 1
           for: 2m
           labels: {severity: page}
           annotations:
@@ -219,14 +212,6 @@ spec:
             summary: "{{ $labels.instance }} delays deletes and updates, because its tombstones are at their limit"
             description: They fail at their deadline if the node cannot compare its values with other owners.
             runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#tombstonesfull
-
-        - alert: ValuesRemovedByOldMember
-          expr: increase(shardcache_tombstone_floors_raised_total[10m]) > 0
-          labels: {severity: page}
-          annotations:
-            summary: "{{ $labels.instance }} has removed values because the tombstones of an older release overflowed"
-            description: Clients get misses for keys that they have not deleted.
-            runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#valuesremovedbyoldmember
 
     - name: shardcache-resources
       rules:
