@@ -18,6 +18,7 @@ one local cluster. It restarts only if a page starts or stops a cluster.
 - `make` is a replacement that does not compile. `build` does nothing, `run-local` and `stop-local` use this binary, and the
   targets in TARGETS_NOT_RUN must only exist.
 - Links to files and headings in README.md and the other documents must be valid.
+- Only CHANGELOG.md may name a commit, or a protocol version below 20.
 - The functions that docs/internals/architecture.md lists must be in the files that it names.
 - The fields and defaults in docs/configuration.md must match `config print`.
 
@@ -46,8 +47,11 @@ import run  # noqa: E402
 ROOT = run.ROOT
 README, INDEX = ROOT / "README.md", ROOT / "docs" / "README.md"
 RUNBOOKS, DECISIONS = ROOT / "docs" / "runbooks.md", ROOT / "docs" / "decisions"
-DOCUMENTS = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", *(
-    str(path.relative_to(ROOT)) for pattern in ("chaos/*.md", "docs/**/*.md") for path in sorted(ROOT.glob(pattern)))]
+DOCUMENTS = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md", *(
+    str(path.relative_to(ROOT)) for pattern in ("bench/*.md", "chaos/*.md", "docs/**/*.md", "sim/**/*.md")
+    for path in sorted(ROOT.glob(pattern)))]
+# An abbreviated commit, or a version below 20 of the protocol between nodes.
+HISTORY = re.compile(r"(?:`|commit )(?=[a-f]*\d)(?=\d*[a-f])[0-9a-f]{7,8}\b|\bprotocol (?:version )?1?\d\b", re.IGNORECASE)
 MANUAL = (ROOT / "docs", ROOT / "docs" / "internals", ROOT / "chaos")
 # `sim` is too slow, and `test` would run this check recursively.
 TARGETS_NOT_RUN = {"sim", "test"}
@@ -360,6 +364,11 @@ def broken_links() -> list[str]:
     return broken
 
 
+def history_outside_changelog() -> list[str]:
+    return [f"{document}: {found.strip('`')} belongs only in the changelog" for document in DOCUMENTS
+            if document != "CHANGELOG.md" for found in HISTORY.findall((ROOT / document).read_text())]
+
+
 def missing_functions() -> list[str]:
     """Functions that docs/internals/architecture.md lists, but that are not in the file that it names."""
     page = ROOT / "docs" / "internals" / "architecture.md"
@@ -461,7 +470,7 @@ def main() -> int:
     if json.loads(version.stdout)["features"]:
         raise SystemExit(f"{binary} is built with test features: {version.stdout}")
     pages = manual()
-    failures, passed = broken_links() + pages_without_link() + missing_functions(), 0
+    failures, passed = broken_links() + history_outside_changelog() + pages_without_link() + missing_functions(), 0
     with tempfile.TemporaryDirectory(prefix="shard-cache-readme-") as folder:
         stage = Stage(pathlib.Path(folder), binary)
         try:
