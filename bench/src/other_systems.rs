@@ -6,6 +6,6 @@ mod memcached;
 mod redis;
 
 pub(crate) use etcd::Etcd;
-pub(crate) use line::LineSession;
+pub(crate) use line::LineConnection;
 pub(crate) use memcached::Memcached;
 pub(crate) use redis::Redis;

@@ -25,8 +25,7 @@ const EXPONENT_MIN: f64 = 0.01;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Generator {
-    /// A minimal HTTP/2 client. It uses one to two microseconds of CPU time per request, so that the nodes are the
-    /// bottleneck, not the generator.
+    /// A minimal gRPC client. It uses less CPU time per request than the Rust client, and leaves more to the nodes.
     #[default]
     Wire,
     /// The Rust client. The results include its overhead.

@@ -21,13 +21,13 @@ use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 use crate::{
     client, cpu,
     error::{BenchError, PlanError},
-    http2::Http2,
+    http2,
     load_loop::Schedule,
-    other_systems::{Etcd, LineSession, Memcached, Redis},
+    other_systems::{Etcd, LineConnection, Memcached, Redis},
     plan::{self, Distribution, Generator, LoadLoop, Plan, System},
     report::{IntervalStats, Report},
     service::Cache,
-    wire::{self, Connector, Session},
+    wire::{self, Connector, Protocol},
     worker::{Shared, Worker},
     workload::{NodeKeys, Workload},
 };
@@ -61,6 +61,7 @@ struct Target {
     endpoint: String,
     authority: String,
     connector: Connector,
+    protocol: Protocol,
     /// The keys of which this node is the first (highest-ranked) owner, if `Plan::to_owners` is set. `None` uses all
     /// keys.
     share: Option<NodeKeys>,
@@ -141,6 +142,7 @@ async fn reach(plan: &Plan) -> Result<Vec<Target>, BenchError> {
             endpoint: endpoint.clone(),
             authority,
             connector,
+            protocol: protocol_of(plan),
             share: None,
         });
     }
@@ -220,36 +222,30 @@ fn workers(
             (System::ShardCache, Generator::Client) => {
                 Box::pin(client::drive(shared, worker, of, target.endpoint))
             }
-            (System::ShardCache, Generator::Wire) => {
-                wire(shared, worker, target, move |authority| {
-                    Http2::new(Cache::new(&of), authority, &of)
-                })
+            _ => {
+                let handshake = move |socket| (target.protocol)(socket, &target.authority, &of);
+                Box::pin(wire::drive(shared, worker, target.connector, handshake))
             }
-            (System::Etcd, _) => wire(shared, worker, target, move |authority| {
-                Http2::new(Etcd::new(&of), authority, &of)
-            }),
-            (System::Redis { replicas, hashes }, _) => wire(shared, worker, target, move |_| {
-                LineSession::new(Redis::new(&of, replicas, hashes), &of)
-            }),
-            (System::Memcached, _) => wire(shared, worker, target, move |_| {
-                LineSession::new(Memcached, &of)
-            }),
         });
     }
     workers
 }
 
-/// A worker that encodes its requests itself and writes them to a socket, without the Rust client.
-fn wire<S: Session + 'static>(
-    shared: Rc<Shared>,
-    worker: Worker,
-    target: Target,
-    session: impl Fn(&str) -> S + 'static,
-) -> WorkerFuture {
-    Box::pin(async move {
-        let session = || session(&target.authority);
-        wire::drive(shared, worker, target.connector, session).await
-    })
+fn protocol_of(plan: &Plan) -> Protocol {
+    match plan.system {
+        System::ShardCache => Rc::new(|socket, authority, plan| {
+            http2::handshake(Cache::new(plan), socket, authority, plan)
+        }),
+        System::Etcd => Rc::new(|socket, authority, plan| {
+            http2::handshake(Etcd::new(plan), socket, authority, plan)
+        }),
+        System::Redis { replicas, hashes } => Rc::new(move |socket, _, plan| {
+            LineConnection::open(Redis::new(plan, replicas, hashes), socket, plan)
+        }),
+        System::Memcached => {
+            Rc::new(|socket, _, plan| LineConnection::open(Memcached, socket, plan))
+        }
+    }
 }
 
 async fn finish(mut workers: WorkerFutures) -> Result<(), BenchError> {

@@ -1,75 +1,86 @@
-//! The load generator `wire`: drives a protocol's state machine on a socket.
+//! The load generator `wire`: drives one [`Session`] on each socket.
 //!
-//! It sends all requests whose scheduled time has come (*due* requests) in one write, and reads all available answers
-//! in one read.
+//! It starts all requests whose scheduled time has come (*due* requests) before it writes, so that they share a system
+//! call.
 
 use std::{
     future::poll_fn,
     io,
     net::SocketAddr,
-    pin::Pin,
     rc::Rc,
     task::{Context, Poll, ready},
     time::Instant,
 };
 
-use thiserror::Error;
+use futures_util::future::LocalBoxFuture;
 use tokio::{
-    io::{AsyncRead, AsyncWrite, ReadBuf},
+    io::{AsyncRead, AsyncWrite},
     net::TcpStream,
 };
 use tokio_rustls::{TlsConnector, rustls::pki_types::ServerName};
 
 use crate::{
     operation::{Completed, Operation, Ticket},
+    plan::Plan,
     timer::Timer,
     worker::{CONNECT_TIMEOUT, Shared, Worker},
 };
 
-/// Initial size of the read buffer, in bytes. The buffer grows only for larger messages.
-const READ_BYTES: usize = 256 * 1024;
-
-/// A protocol error of the server. The connection must be closed.
-#[derive(Clone, PartialEq, Eq, Debug, Error)]
-pub(crate) enum ProtocolError {
-    /// The server violated the protocol.
-    #[error("protocol error of the server: {0}")]
-    Protocol(&'static str),
-    /// A header block could not be decoded.
-    #[error("{0}")]
-    Headers(String),
+/// Why a session has ended.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub(crate) enum Disconnect {
+    /// The connection is closed or broken.
+    Closed,
+    /// The server has violated the protocol in this way.
+    Protocol(String),
 }
 
-/// The client side of a protocol, without I/O.
+/// The client side of a protocol on one connection.
 pub(crate) trait Session {
-    /// Bytes to send. The caller clears them after sending.
-    fn out(&mut self) -> &mut Vec<u8>;
-    /// How many more requests the server accepts now.
+    /// How many more requests the connection accepts now.
     fn room(&self) -> usize;
     /// Whether the connection accepts no further requests.
     fn is_closing(&self) -> bool;
-    /// Encodes a request and appends it to the bytes that `out` returns.
+    /// Queues a request, which `poll` sends.
     fn start(&mut self, ticket: Ticket, operation: &Operation);
-    /// Gives up a request that has timed out. If its answer still arrives, `receive` ignores it.
+    /// Gives up a request that has timed out. If its answer still arrives, `poll` ignores it.
     fn abandon(&mut self, ticket: Ticket);
-    /// Processes the complete messages in `input`, and appends the requests that have ended to `done`. Returns the
-    /// number of bytes consumed.
-    fn receive(&mut self, input: &[u8], done: &mut Vec<Completed>) -> Result<usize, ProtocolError>;
+    /// Writes and reads until the socket would block, and appends the requests that have ended to `done`.
+    ///
+    /// # Errors
+    /// The connection has ended. `done` may still have grown.
+    fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completed>) -> Result<(), Disconnect>;
 }
 
+/// The handshake of a session.
+pub(crate) type Handshake = LocalBoxFuture<'static, io::Result<Box<dyn Session>>>;
+
+/// Begins a session on a new connection. The string is the server's `host:port`.
+pub(crate) type Protocol = Rc<dyn Fn(Socket, &str, &Plan) -> Handshake>;
+
 /// Sends the requests of one connection (`worker`) until the run is over. Reconnects if the connection breaks.
-pub(crate) async fn drive<S: Session>(
+pub(crate) async fn drive(
     shared: Rc<Shared>,
     mut worker: Worker,
     connector: Connector,
-    session: impl Fn() -> S,
+    handshake: impl Fn(Socket) -> Handshake,
 ) -> io::Result<()> {
     let mut timer = Timer::new()?;
     while worker.should_connect(&shared) {
-        match connector.connect().await {
-            Ok(stream) => {
-                let mut conversation = Connection::new(stream, session(), &mut worker, &mut timer);
-                let end = poll_fn(|cx| conversation.poll(&shared, cx)).await?;
+        let opened = async {
+            let session = handshake(connector.connect().await?).await;
+            session.inspect_err(|error| shared.note(&error.to_string()))
+        };
+        match opened.await {
+            Ok(session) => {
+                let mut connection = Connection {
+                    session,
+                    worker: &mut worker,
+                    timer: &mut timer,
+                    done: Vec::new(),
+                    broken: false,
+                };
+                let end = poll_fn(|cx| connection.poll(&shared, cx)).await?;
                 worker.interrupt(&shared, Instant::now());
                 if end == StopReason::Over {
                     break;
@@ -107,7 +118,7 @@ impl Connector {
 }
 
 /// A connection with or without TLS.
-type Socket = Box<dyn ReadWrite>;
+pub(crate) type Socket = Box<dyn ReadWrite>;
 
 pub(crate) trait ReadWrite: AsyncRead + AsyncWrite + Unpin {}
 
@@ -138,46 +149,24 @@ enum StopReason {
     Closed,
 }
 
-/// A connection with its protocol state and buffers.
-struct Connection<'a, S> {
-    stream: Socket,
-    session: S,
+/// A session with the worker whose requests it sends.
+struct Connection<'a> {
+    session: Box<dyn Session>,
     worker: &'a mut Worker,
     timer: &'a mut Timer,
-    input: Vec<u8>,
-    /// Start and end of the unprocessed bytes in `input`.
-    unread: (usize, usize),
-    /// Number of bytes of the session's output that have been sent.
-    sent: usize,
     done: Vec<Completed>,
     broken: bool,
 }
 
-impl<'a, S: Session> Connection<'a, S> {
-    fn new(stream: Socket, session: S, worker: &'a mut Worker, timer: &'a mut Timer) -> Self {
-        Self {
-            stream,
-            session,
-            worker,
-            timer,
-            input: vec![0; READ_BYTES],
-            unread: (0, 0),
-            sent: 0,
-            done: Vec::new(),
-            broken: false,
-        }
-    }
-
+impl Connection<'_> {
     fn poll(&mut self, shared: &Shared, cx: &mut Context<'_>) -> Poll<io::Result<StopReason>> {
+        self.exchange(shared, cx);
         loop {
-            let read = self.read(shared, cx);
-            let now = Instant::now();
-            self.start(shared, now);
-            self.write(cx);
             if self.broken {
                 return Poll::Ready(Ok(StopReason::Closed));
             }
-            if read {
+            let now = Instant::now();
+            if self.start(shared, now) && self.exchange(shared, cx) {
                 continue;
             }
             if self.session.is_closing() && self.worker.is_idle() {
@@ -187,84 +176,37 @@ impl<'a, S: Session> Connection<'a, S> {
                 return Poll::Ready(Ok(StopReason::Over));
             }
             ready!(self.wait(shared, now, cx))?;
+            self.exchange(shared, cx);
         }
     }
 
-    /// Reads from the socket once and processes the input. Returns whether any bytes were read.
-    fn read(&mut self, shared: &Shared, cx: &mut Context<'_>) -> bool {
-        self.make_room();
-        let (from, to) = self.unread;
-        let mut buffer = ReadBuf::new(&mut self.input[to..]);
-        match Pin::new(&mut self.stream).poll_read(cx, &mut buffer) {
-            Poll::Pending => return false,
-            Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
-                self.unread.1 += buffer.filled().len();
-            }
-            Poll::Ready(_ended) => {
-                self.broken = true;
-                return false;
+    /// Writes, reads, and records the requests that have ended. Returns whether the caller has more to do: a request
+    /// or the connection has ended, or a full connection has room again.
+    fn exchange(&mut self, shared: &Shared, cx: &mut Context<'_>) -> bool {
+        let was_full = self.session.room() == 0;
+        if let Err(disconnect) = self.session.poll(cx, &mut self.done) {
+            self.broken = true;
+            if let Disconnect::Protocol(violation) = disconnect {
+                shared.note(&format!("protocol error of the server: {violation}"));
             }
         }
-        let input = &self.input[from..self.unread.1];
-        match self.session.receive(input, &mut self.done) {
-            Ok(taken) => self.unread.0 += taken,
-            Err(broken) => {
-                shared.note(&broken.to_string());
-                self.broken = true;
-            }
-        }
-        let now = Instant::now();
+        let (now, has_ended) = (Instant::now(), !self.done.is_empty());
         for Completed { ticket, ended } in self.done.drain(..) {
             self.worker.end(shared, ticket, ended, now);
         }
-        true
+        has_ended || self.broken || was_full && self.session.room() > 0
     }
 
-    fn make_room(&mut self) {
-        let (from, to) = self.unread;
-        if from == to {
-            self.unread = (0, 0);
-        } else if to == self.input.len() {
-            if from == 0 {
-                self.input.resize(to * 2, 0);
-            } else {
-                self.input.copy_within(from..to, 0);
-                self.unread = (0, to - from);
-            }
-        }
-    }
-
-    /// Starts the requests that are due, up to the server's limit.
-    fn start(&mut self, shared: &Shared, now: Instant) {
-        let mut room = self.session.room();
-        while room > 0
+    /// Starts the requests that are due, up to the connection's limit. Returns whether it has started any.
+    fn start(&mut self, shared: &Shared, now: Instant) -> bool {
+        let mut has_started = false;
+        while self.session.room() > 0
             && let Some((ticket, operation)) = self.worker.begin(shared, now)
         {
             self.session.start(ticket, &operation);
-            room = self.session.room();
+            has_started = true;
         }
-    }
-
-    fn write(&mut self, cx: &mut Context<'_>) {
-        loop {
-            let out = self.session.out();
-            if self.sent == out.len() {
-                out.clear();
-                self.sent = 0;
-                // TLS may still have buffered a part of the output.
-                let flushed = Pin::new(&mut self.stream).poll_flush(cx);
-                self.broken |= matches!(flushed, Poll::Ready(Err(_)));
-                return;
-            }
-            match Pin::new(&mut self.stream).poll_write(cx, &out[self.sent..]) {
-                Poll::Ready(Ok(count)) if count > 0 => self.sent += count,
-                Poll::Ready(_failed) => {
-                    self.broken = true;
-                    return;
-                }
-                Poll::Pending => return,
-            }
-        }
+        has_started
     }
 
     /// Ends timed-out requests if the periodic check for them is due. Then waits until the next request or check is
@@ -276,10 +218,11 @@ impl<'a, S: Session> Connection<'a, S> {
         cx: &mut Context<'_>,
     ) -> Poll<io::Result<()>> {
         if self.worker.sweep_is_due(now) {
-            for ticket in self.worker.expire(shared, now) {
-                self.session.abandon(ticket);
+            let expired = self.worker.expire(shared, now);
+            for ticket in &expired {
+                self.session.abandon(*ticket);
             }
-            if self.session.out().len() > self.sent {
+            if !expired.is_empty() {
                 return Poll::Ready(Ok(()));
             }
         }

@@ -3,19 +3,32 @@
 //! Answers arrive in the order of the requests. Each begins with a line, which may announce the length of a value that
 //! follows.
 
-use std::collections::VecDeque;
+use std::{
+    collections::VecDeque,
+    future::ready,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
 use crate::{
     operation::{Completed, Kind, Operation, Outcome, ResponseKind, Ticket},
     plan::Plan,
     value::{self, Keys},
-    wire::{ProtocolError, Session},
+    wire::{Disconnect, Handshake, Session, Socket},
 };
 
+/// Initial size of the read buffer, in bytes. The buffer grows only for larger messages.
+const READ_BYTES: usize = 256 * 1024;
 /// Longest line in an answer, in bytes. A longer line is a protocol error, which closes the connection.
 const LINE_BYTES_MAX: usize = 4096;
 /// Largest value in an answer, in bytes. A larger value is a protocol error, which closes the connection.
 pub(super) const VALUE_BYTES_MAX: usize = 16 * 1024 * 1024;
+
+/// A protocol error of the server. The connection must be closed.
+#[derive(Debug)]
+pub(crate) struct ProtocolError(pub(super) &'static str);
 
 /// A line-based protocol.
 pub(crate) trait LineProtocol {
@@ -38,20 +51,21 @@ pub(crate) trait LineProtocol {
 /// the same request follows, as with a Redis SET and its WAIT.
 pub(super) type Parsed<'a> = Option<(&'a [u8], Option<Outcome>)>;
 
-/// A connection with pipelined requests.
+/// The pipelined requests of a connection, without I/O.
 #[derive(Debug)]
-pub(crate) struct LineSession<P> {
+pub(super) struct LineSession<P> {
     protocol: P,
     /// Unanswered requests in the order in which they were sent. The ticket, which identifies a request to the caller,
     /// is `None` if the request has timed out.
     requests: VecDeque<(Option<Ticket>, Operation)>,
     keys: Keys,
     value: Vec<u8>,
-    out: Vec<u8>,
+    /// Bytes to send.
+    pub(super) out: Vec<u8>,
 }
 
-impl<P> LineSession<P> {
-    pub(crate) fn new(protocol: P, plan: &Plan) -> Self {
+impl<P: LineProtocol> LineSession<P> {
+    pub(super) fn new(protocol: P, plan: &Plan) -> Self {
         Self {
             protocol,
             requests: VecDeque::new(),
@@ -60,22 +74,8 @@ impl<P> LineSession<P> {
             out: Vec::new(),
         }
     }
-}
 
-impl<P: LineProtocol> Session for LineSession<P> {
-    fn out(&mut self) -> &mut Vec<u8> {
-        &mut self.out
-    }
-
-    fn room(&self) -> usize {
-        usize::MAX
-    }
-
-    fn is_closing(&self) -> bool {
-        false
-    }
-
-    fn start(&mut self, ticket: Ticket, operation: &Operation) {
+    pub(super) fn start(&mut self, ticket: Ticket, operation: &Operation) {
         self.requests.push_back((Some(ticket), *operation));
         let key = self.keys.key(operation.key);
         let bytes = operation.value_bytes as usize;
@@ -86,19 +86,24 @@ impl<P: LineProtocol> Session for LineSession<P> {
     }
 
     /// Marks the request as abandoned. It stays in the queue, because its answer must still be parsed and discarded.
-    fn abandon(&mut self, ticket: Ticket) {
+    pub(super) fn abandon(&mut self, ticket: Ticket) {
         let mut all = self.requests.iter_mut();
         if let Some((abandoned, _)) = all.find(|(one, _)| *one == Some(ticket)) {
             *abandoned = None;
         }
     }
 
-    fn receive(&mut self, input: &[u8], done: &mut Vec<Completed>) -> Result<usize, ProtocolError> {
+    /// Processes the complete answers in `input`. Returns the number of bytes consumed.
+    pub(super) fn receive(
+        &mut self,
+        input: &[u8],
+        done: &mut Vec<Completed>,
+    ) -> Result<usize, ProtocolError> {
         let mut rest = input;
         while let Some((text, after_line)) = line(rest)? {
             let oldest = self.requests.front().copied();
             let (ticket, Operation { kind, key, .. }) =
-                oldest.ok_or(ProtocolError::Protocol("answer without a request"))?;
+                oldest.ok_or(ProtocolError("answer without a request"))?;
             let judge = |value: &[u8]| self.keys.judge(key, value);
             let Some((after, outcome)) = self.protocol.response(kind, text, after_line, judge)?
             else {
@@ -114,6 +119,72 @@ impl<P: LineProtocol> Session for LineSession<P> {
     }
 }
 
+/// A [`LineSession`] on a socket.
+pub(crate) struct LineConnection<P> {
+    session: LineSession<P>,
+    socket: Socket,
+    input: Vec<u8>,
+    /// Number of unprocessed bytes at the start of `input`.
+    unread: usize,
+}
+
+impl<P: LineProtocol + 'static> LineConnection<P> {
+    pub(crate) fn open(protocol: P, socket: Socket, plan: &Plan) -> Handshake {
+        let connection: Box<dyn Session> = Box::new(Self {
+            session: LineSession::new(protocol, plan),
+            socket,
+            input: vec![0; READ_BYTES],
+            unread: 0,
+        });
+        Box::pin(ready(Ok(connection)))
+    }
+}
+
+impl<P: LineProtocol> Session for LineConnection<P> {
+    fn room(&self) -> usize {
+        usize::MAX
+    }
+
+    fn is_closing(&self) -> bool {
+        false
+    }
+
+    fn start(&mut self, ticket: Ticket, operation: &Operation) {
+        self.session.start(ticket, operation);
+    }
+
+    fn abandon(&mut self, ticket: Ticket) {
+        self.session.abandon(ticket);
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>, done: &mut Vec<Completed>) -> Result<(), Disconnect> {
+        while !self.session.out.is_empty() {
+            match Pin::new(&mut self.socket).poll_write(cx, &self.session.out) {
+                Poll::Ready(Ok(count)) if count > 0 => _ = self.session.out.drain(..count),
+                Poll::Ready(_failed) => return Err(Disconnect::Closed),
+                Poll::Pending => break,
+            }
+        }
+        loop {
+            if self.unread == self.input.len() {
+                self.input.resize(self.unread * 2, 0);
+            }
+            let mut buffer = ReadBuf::new(&mut self.input[self.unread..]);
+            let end = match Pin::new(&mut self.socket).poll_read(cx, &mut buffer) {
+                Poll::Ready(Ok(())) if !buffer.filled().is_empty() => {
+                    self.unread + buffer.filled().len()
+                }
+                Poll::Ready(_ended) => return Err(Disconnect::Closed),
+                Poll::Pending => return Ok(()),
+            };
+            let taken = self.session.receive(&self.input[..end], done);
+            let taken = taken.map_err(|error| Disconnect::Protocol(error.0.to_owned()))?;
+            self.input.copy_within(taken..end, 0);
+            self.unread = end - taken;
+        }
+    }
+}
+
 /// A line without its line ending, and the input after it.
 type Line<'a> = (&'a [u8], &'a [u8]);
 
@@ -121,7 +192,7 @@ type Line<'a> = (&'a [u8], &'a [u8]);
 fn line(bytes: &[u8]) -> Result<Option<Line<'_>>, ProtocolError> {
     match bytes.windows(2).position(|pair| pair == b"\r\n") {
         Some(end) => Ok(Some((&bytes[..end], &bytes[end + 2..]))),
-        None if bytes.len() > LINE_BYTES_MAX => Err(ProtocolError::Protocol("line too long")),
+        None if bytes.len() > LINE_BYTES_MAX => Err(ProtocolError("line too long")),
         None => Ok(None),
     }
 }

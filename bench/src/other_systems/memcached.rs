@@ -1,10 +1,9 @@
 //! The text protocol of memcached: `set` and `get`.
 
-use super::line::{LineProtocol, Parsed, VALUE_BYTES_MAX, block, number, put_number};
-use crate::{
-    operation::{FailureCause, Kind, Outcome, ResponseKind},
-    wire::ProtocolError,
+use super::line::{
+    LineProtocol, Parsed, ProtocolError, VALUE_BYTES_MAX, block, number, put_number,
 };
+use crate::operation::{FailureCause, Kind, Outcome, ResponseKind};
 
 const END: &[u8] = b"END\r\n";
 
@@ -46,7 +45,7 @@ impl LineProtocol for Memcached {
             let length = length
                 .and_then(|length| usize::try_from(length).ok())
                 .filter(|length| *length <= VALUE_BYTES_MAX)
-                .ok_or(ProtocolError::Protocol("value length missing or too large"))?;
+                .ok_or(ProtocolError("value length missing or too large"))?;
             let Some((value, after)) = block(rest, length) else {
                 return Ok(None);
             };
@@ -54,7 +53,7 @@ impl LineProtocol for Memcached {
                 return Ok(None);
             };
             if end != END {
-                return Err(ProtocolError::Protocol("no END after a value"));
+                return Err(ProtocolError("no END after a value"));
             }
             rest = &after[END.len()..];
             Outcome::Ok(judge(value))
@@ -70,9 +69,8 @@ mod tests {
     use super::*;
     use crate::{
         operation::{Operation, Ticket},
-        other_systems::LineSession,
+        other_systems::line::LineSession,
         plan::Plan,
-        wire::Session as _,
     };
 
     #[test]
@@ -92,7 +90,7 @@ mod tests {
             &written,
             b"\r\n",
         ];
-        assert_eq!(*session.out(), expected.concat());
+        assert_eq!(session.out, expected.concat());
         for ticket in 1..4 {
             session.start(Ticket(ticket), &operation(Kind::Read, 0));
         }

@@ -1,10 +1,11 @@
 //! The Redis protocol, limited to SET, HSET, GET and WAIT.
 
-use super::line::{LineProtocol, Parsed, VALUE_BYTES_MAX, block, number, put_number};
+use super::line::{
+    LineProtocol, Parsed, ProtocolError, VALUE_BYTES_MAX, block, number, put_number,
+};
 use crate::{
     operation::{FailureCause, Kind, Outcome, ResponseKind},
     plan::Plan,
-    wire::ProtocolError,
 };
 
 #[derive(Debug)]
@@ -60,9 +61,7 @@ impl LineProtocol for Redis {
         mut rest: &'a [u8],
         judge: impl FnOnce(&[u8]) -> ResponseKind,
     ) -> Result<Parsed<'a>, ProtocolError> {
-        let (first, text) = text
-            .split_first()
-            .ok_or(ProtocolError::Protocol("empty answer"))?;
+        let (first, text) = text.split_first().ok_or(ProtocolError("empty answer"))?;
         let outcome = match first {
             b'+' => Outcome::Ok(ResponseKind::Stored),
             b'-' => Outcome::Failed(FailureCause::new("REDIS", "error")),
@@ -76,11 +75,11 @@ impl LineProtocol for Redis {
                 }
             }
             b'$' => {
-                let length = number(text).ok_or(ProtocolError::Protocol("value length missing"))?;
+                let length = number(text).ok_or(ProtocolError("value length missing"))?;
                 match usize::try_from(length) {
                     Err(_negative) => Outcome::Ok(ResponseKind::Miss),
                     Ok(length) if length > VALUE_BYTES_MAX => {
-                        return Err(ProtocolError::Protocol("value too large"));
+                        return Err(ProtocolError("value too large"));
                     }
                     Ok(length) => {
                         let Some((value, after)) = block(rest, length) else {
@@ -91,7 +90,7 @@ impl LineProtocol for Redis {
                     }
                 }
             }
-            _ => return Err(ProtocolError::Protocol("unknown type of answer")),
+            _ => return Err(ProtocolError("unknown type of answer")),
         };
         if kind == Kind::Read || self.replicas == 0 {
             return Ok(Some((rest, Some(outcome))));
@@ -126,8 +125,7 @@ mod tests {
     use super::*;
     use crate::{
         operation::{Operation, Ticket},
-        other_systems::LineSession,
-        wire::Session as _,
+        other_systems::line::LineSession,
     };
 
     fn session(replicas: u32, hashes: bool, kinds: &[Kind]) -> LineSession<Redis> {
@@ -155,7 +153,7 @@ mod tests {
     #[test]
     fn a_write_that_waits_for_replicas_has_two_answers() {
         let mut redis = session(1, false, &[Kind::Write, Kind::Write, Kind::Write]);
-        assert!(redis.out().starts_with(b"*3\r\n$3\r\nSET\r\n$32\r\nbench-"));
+        assert!(redis.out.starts_with(b"*3\r\n$3\r\nSET\r\n$32\r\nbench-"));
         let (taken, done) = receive(&mut redis, b"+OK\r\n:2\r\n+OK\r\n:0\r\n-ERR no\r\n:1\r");
         assert_eq!(taken, 27);
         assert_eq!(done[0], (0, Outcome::Ok(ResponseKind::Stored)));
@@ -167,7 +165,7 @@ mod tests {
     #[test]
     fn the_answer_to_hset_is_not_a_number_of_replicas() {
         let mut redis = session(1, true, &[Kind::Write, Kind::Write]);
-        assert!(redis.out().starts_with(b"*4\r\n$4\r\nHSET\r\n"));
+        assert!(redis.out.starts_with(b"*4\r\n$4\r\nHSET\r\n"));
         let (_, done) = receive(&mut redis, b":0\r\n:1\r\n:1\r\n:0\r\n");
         assert_eq!(done[0], (0, Outcome::Ok(ResponseKind::Stored)));
         assert!(matches!(done[1], (1, Outcome::Unknown(_))), "{done:?}");
