@@ -122,7 +122,7 @@ pub fn shown(node_id: NodeId, liveness: Liveness, phase: Phase) -> Member {
         boot_id: boot(node_id),
         gossip_addr: address,
         peer_addr: address,
-        protocol_max: 4,
+        protocol_max: crate::protocol::NEWEST,
         liveness,
         record: Some(Arc::new(record)),
     }

@@ -309,7 +309,6 @@ async fn one_peer_gets_all_reads_in_one_operation_unless_a_member_is_older() {
 #[tokio::test]
 async fn a_version_that_is_too_far_ahead_affects_only_its_key() {
     let world = TestCluster::new();
-    world.peers.set_protocol(NEWEST);
     world.set_to_names().await;
     let key = keys().nth(2).expect("there are five");
     for node in &world.nodes[1..] {
@@ -328,7 +327,6 @@ async fn a_version_that_is_too_far_ahead_affects_only_its_key() {
 #[tokio::test]
 async fn a_batch_hedges_only_the_reads_that_are_late() {
     let world = TestCluster::new();
-    world.peers.set_protocol(NEWEST);
     world.set_to_names().await;
     let hedges = || {
         world
@@ -391,7 +389,6 @@ async fn a_batch_reports_transactions_that_any_asked_owner_reports() {
     };
     for (aged, is_near) in [(&[1, 2][..], true), (&[0], true), (&[0, 1, 2], false)] {
         let world = TestCluster::new();
-        world.peers.set_protocol(NEWEST);
         world.set_to_names().await;
         aged.iter().for_each(|node| age(&world, *node));
         let results = world.read_batch(Op::Get, Detail::WithTransactions).await;

@@ -4,22 +4,14 @@ use super::*;
 use crate::{
     coordinator::update::{request::UpdateRequest, rounds::Tries},
     operation::Origin,
-    protocol,
     store::Applied,
     update::{Expiry, Update, UpdateError, UpdateOutcome},
 };
 
 impl TestCluster {
-    fn with_receipts() -> Self {
-        let world = Self::new();
-        world.peers.set_protocol(protocol::NEWEST);
-        world
-    }
-
     /// A cluster with a replication factor of 1, in which node 1 owns all keys.
     fn unreplicated() -> Self {
         let world = Self::build(Arc::default(), Tracer::off(), 1);
-        world.peers.set_protocol(protocol::NEWEST);
         world.set_only_owner(1);
         world
     }
@@ -100,7 +92,7 @@ impl TestCluster {
 
 #[tokio::test]
 async fn a_repeated_request_gets_its_first_reply_even_after_a_set() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let id = world.foreign(0);
     for _ in 0..2 {
         assert_eq!(
@@ -118,7 +110,7 @@ async fn a_repeated_request_gets_its_first_reply_even_after_a_set() {
 
 #[tokio::test]
 async fn a_request_is_declined_after_a_later_one_of_its_origin() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let (first, second) = (world.foreign(0), world.foreign(1));
     world
         .execute(second, Change::Set(text("paid")))
@@ -133,7 +125,7 @@ async fn a_request_is_declined_after_a_later_one_of_its_origin() {
 
 #[tokio::test]
 async fn a_request_is_declined_after_the_owners_have_forgotten_it() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let id = world.foreign(0);
     world.execute(id, Change::Add(1)).await.unwrap();
     world.set("10").await.unwrap();
@@ -151,7 +143,7 @@ async fn a_request_is_declined_after_the_owners_have_forgotten_it() {
 
 #[tokio::test]
 async fn a_request_with_large_replies_is_declined_without_a_new_version() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let (version, large) = (
         world.foreign(0),
         Value::string(vec![0; 70_000].into(), Form::Bytes),
@@ -171,7 +163,7 @@ async fn a_request_with_large_replies_is_declined_without_a_new_version() {
 
 #[tokio::test]
 async fn a_proposal_below_an_acknowledged_write_is_restamped() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     (1..3).for_each(|node| world.put_other(node));
     world.set("mine").await.unwrap();
     assert_eq!(world.value().await, "mine");
@@ -180,7 +172,7 @@ async fn a_proposal_below_an_acknowledged_write_is_restamped() {
 
 #[tokio::test]
 async fn an_unanswered_proposal_is_applied_if_nothing_has_overwritten_it() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     world.set_unanswered(drop).await;
     assert_eq!(world.value().await, "mine");
 }
@@ -188,14 +180,14 @@ async fn an_unanswered_proposal_is_applied_if_nothing_has_overwritten_it() {
 /// The other write may have been acknowledged before the proposal began.
 #[tokio::test]
 async fn an_unanswered_proposal_without_a_note_is_applied_above_a_higher_write() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     world.set_unanswered(|_| world.put_other(1)).await;
     assert_eq!(world.value().await, "mine");
 }
 
 #[tokio::test]
 async fn an_unanswered_proposal_that_a_reader_has_seen_is_not_applied_again() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let read_and_overwrite = |record| {
         let write_back = (Origin::ValidRead, None);
         world.nodes[1]
@@ -209,7 +201,7 @@ async fn an_unanswered_proposal_that_a_reader_has_seen_is_not_applied_again() {
 
 #[tokio::test]
 async fn a_failed_set_does_not_appear_after_a_later_read_at_its_node() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Unreachable);
     world.set_behaviour(2, Behaviour::Late);
     assert!(world.set("late").await.unwrap_err().is_unknown());
@@ -268,7 +260,7 @@ async fn the_only_owner_refuses_a_failed_set_after_a_later_read() {
 
 #[tokio::test]
 async fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skipped_it() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let (store, now_millis) = (&world.nodes[1].store, world.clock.wall_millis());
     store
         .promise_to(
@@ -294,7 +286,7 @@ async fn an_owner_confirms_an_overwritten_write_unless_an_update_may_have_skippe
 #[tokio::test]
 async fn an_update_outlasts_a_lease_only_with_its_grace() {
     for (update_grace_millis, succeeds) in [(0, false), (1500, true)] {
-        let world = TestCluster::with_receipts();
+        let world = TestCluster::new();
         let holder = crate::store::Holder {
             id: world.foreign(0),
             millis: 800,
@@ -318,7 +310,7 @@ async fn an_update_outlasts_a_lease_only_with_its_grace() {
 
 #[tokio::test]
 async fn an_update_that_waits_for_a_lease_keeps_no_reservation() {
-    let world = TestCluster::with_receipts();
+    let world = TestCluster::new();
     let holder = crate::store::Holder {
         id: world.foreign(0),
         millis: 800,

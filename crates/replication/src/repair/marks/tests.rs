@@ -4,7 +4,6 @@ use super::*;
 use crate::{
     clock::Clock as _,
     key::Key,
-    protocol::NEWEST,
     store::{Applied, Body, Record},
     test_nodes::{Behaviour, OTHER, OWN, PEER, QUORUMS, SLOTS, TestCluster, boot, key, record},
 };
@@ -12,7 +11,6 @@ use crate::{
 /// Three owners. The node under test has enough tombstones for low pressure, and its clock is past their lags.
 async fn under_pressure() -> (TestCluster, Marks) {
     let world = TestCluster::default();
-    world.peers.set_protocol(NEWEST);
     let tombstone = Record {
         body: Body::Tombstone,
         ..record(Duration::from_millis(100))
