@@ -84,7 +84,7 @@ use crate::{
         watch::CpuWatch,
     },
     peer::{self, PeerParts},
-    protocol, resp,
+    resp,
     ring::{Ring, slot_snapshot::SlotSnapshot, table::SlotCounts},
     security::{Security, SecurityError},
     staging::{Staging, StagingLimits},
@@ -636,14 +636,13 @@ fn limits(config: &Config) -> Limits {
 /// Settings that must be equal on all nodes. Peers compare this text.
 fn parameters(config: &Config) -> String {
     let crate::key::Partitioner { slots, key_hash } = config.cluster.partitioner();
-    // Earlier releases have the default hash, and do not name it.
+    // Release 1.0.0 sends `protocol=1`, omits the default hash, and rejects any other text. Gossip has the real versions.
     let key_hash = match key_hash {
         crate::key::KeyHash::Xxh3 => String::new(),
         other @ crate::key::KeyHash::Redis => format!(" key_hash={}", other.as_str()),
     };
     format!(
-        "protocol={} slots={slots}{key_hash} replication_factor={} read_quorum={} write_quorum={}",
-        protocol::OLDEST,
+        "protocol=1 slots={slots}{key_hash} replication_factor={} read_quorum={} write_quorum={}",
         config.cluster.replication_factor,
         config.client.quorum.read_quorum,
         config.client.quorum.write_quorum,
@@ -657,4 +656,19 @@ fn owners(count: usize) -> u8 {
 
 fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_parameters_are_those_of_the_first_release() {
+        let mut config = Config::default();
+        config.cluster.slots = Some(512);
+        assert_eq!(
+            parameters(&config),
+            "protocol=1 slots=512 replication_factor=3 read_quorum=2 write_quorum=2"
+        );
+    }
 }

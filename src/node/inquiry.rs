@@ -6,6 +6,7 @@ use shard_cache_membership::inquiry::{self, InquiryResponse};
 
 use crate::{
     clock::{BoxFuture, Clock},
+    protocol,
     transport::{CallError, PeerTransport, PushPull},
 };
 
@@ -27,8 +28,17 @@ pub(super) async fn inquire(
     };
     let response = transport.push_pull(address, question).await?;
     let response = inquiry::decode_response(cluster_id, &response.members);
-    response.map_err(|error| CallError::Malformed {
+    let response = response.map_err(|error| CallError::Malformed {
         reason: error.to_string(),
+    })?;
+    check_versions(&response)?;
+    Ok(response)
+}
+
+/// Refuses a peer whose cluster has a node that is older than release 1.0.0.
+pub(super) fn check_versions(peer: &InquiryResponse) -> Result<(), CallError> {
+    protocol::check_versions(peer).map_err(|outdated| CallError::Refused {
+        reason: outdated.to_string(),
     })
 }
 

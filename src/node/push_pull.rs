@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::{
     duplicate_node::DuplicateNode,
-    inquiry::inquire,
+    inquiry::{check_versions, inquire},
     namesakes,
     ring_gate::{RingAt, RingGate, affiliation_of},
 };
@@ -466,6 +466,9 @@ pub(super) async fn exchange(
     let malformed = |reason: String| CallError::Malformed { reason };
     let call = async |ours| {
         let theirs = transport.push_pull(address, ours).await?;
+        if let Ok(peer) = inquiry::decode_response(&state_exchange.cluster_id, &theirs.members) {
+            check_versions(&peer)?;
+        }
         if !state_exchange.admits(&theirs, Some(address)) || theirs.members.is_empty() {
             let reason = "it belongs to another ring".to_owned();
             return Err(CallError::Unreachable { reason });

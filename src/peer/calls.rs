@@ -3,7 +3,7 @@
 use std::{collections::VecDeque, time::Duration};
 
 use bytes::Bytes;
-use shard_cache_membership::{identity::BootId, replay::Introduction};
+use shard_cache_membership::{identity::BootId, inquiry, replay::Introduction};
 use shard_cache_proto::peer;
 use tonic::Status;
 
@@ -12,6 +12,7 @@ use crate::{
     clock_skew::Sample,
     fetch,
     key::{Key, Slot},
+    protocol,
     store::{Inventory, Record, SlotSet, ValuesDigest},
     survey::SurveyKind,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
@@ -66,6 +67,14 @@ impl PeerParts {
                 "cluster-wide settings {:?} differ from {:?}",
                 request.parameters, self.parameters
             )));
+        }
+        if let Ok(peer) = inquiry::decode_response(&self.cluster_id, &request.members)
+            && let Err(outdated) = protocol::check_versions(&peer)
+        {
+            if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
+                tracing::error!(suppressed, "refusing a peer: {outdated}");
+            }
+            return Err(Status::failed_precondition(outdated.to_string()));
         }
         self.observe(request.clock);
         // The travel time of the request is unknown, so its timestamp shows the peer's clock only roughly. If the

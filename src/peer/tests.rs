@@ -250,3 +250,27 @@ async fn a_forward_for_another_boot_id_is_not_executed() {
         assert_eq!(outcome == Outcome::NotFull, is_refused, "{outcome:?}");
     }
 }
+
+#[tokio::test]
+async fn a_node_that_is_older_than_the_first_release_is_told_to_upgrade() {
+    let (api, _) = api(SingleNode::default());
+    let push_pull = async |protocol_max: u8| {
+        // An empty state ends with the numbers of its members and records.
+        let empty = shard_cache_membership::inquiry::encode_request("");
+        let (address, ids) = ([0, 10, 0, 0, 2, 80], [7, 1, 0, 1]);
+        let (peer_port_and_versions, liveness) = ([80, 1, protocol_max], [0, 0]);
+        let member = [&address[..], &ids, &peer_port_and_versions, &liveness].concat();
+        let members = [&empty[..empty.len() - 2], &[1], &member, &[0]].concat();
+        let request = peer::PushPullRequest {
+            members: members.into(),
+            ..Default::default()
+        };
+        api.push_pull(Request::new(request)).await
+    };
+    assert!(push_pull(20).await.is_ok());
+    let refusal = push_pull(19).await.unwrap_err();
+    assert_eq!(refusal.code(), tonic::Code::FailedPrecondition);
+    for part in ["10.0.0.2:80", "protocol 19", "upgrade it to 1.0.0 first"] {
+        assert!(refusal.message().contains(part), "{refusal}");
+    }
+}
