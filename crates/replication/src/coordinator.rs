@@ -55,10 +55,6 @@ pub use crate::operation::BATCH_KEYS_MAX;
 pub use exchange::{in_flight::InFlightRequests, pending};
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
-pub use mixed_cluster::{
-    leases::Leases,
-    per_key::{NotStored, PerKeyCommit},
-};
 pub use plain::batch::{BatchedRead, Set};
 pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,

@@ -40,7 +40,7 @@ use crate::{
             blocking::Blocked,
             errors::refused,
             node_commands,
-            requests::{Form, isolation, key_of, request_of},
+            requests::{Form, key_of, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
             transaction_limits::{TRANSACTION_BYTES_MAX, WATCHED_MAX},
@@ -532,7 +532,7 @@ impl Session {
         let is_on_keys = |(_, parsed): &(Arguments, ParsedCommand)| {
             matches!(parsed, ParsedCommand::Call(_) | ParsedCommand::Script(_))
         };
-        let is_atomic = isolation(&self.port.guard) != Isolation::PerKey
+        let is_atomic = self.port.guard.limits.isolation != Isolation::PerKey
             && queue.commands.iter().any(is_on_keys);
         if may_be_pipeline && !is_atomic && is_pipeline(&queue.commands) {
             let count = queue.commands.len();

@@ -109,14 +109,6 @@ impl Form {
     }
 }
 
-/// `server.resp.isolation`, or `PerKey` while a member runs a release without transactions.
-pub(in crate::resp) fn isolation(guard: &RequestGuard) -> Isolation {
-    match guard.coordinator.supports_transactions() {
-        true => guard.limits.isolation,
-        false => Isolation::PerKey,
-    }
-}
-
 /// The components that the requests of a connection use.
 pub(in crate::resp) struct Route {
     pub(in crate::resp) guard: Arc<RequestGuard>,
@@ -155,7 +147,7 @@ impl Route {
     }
 
     pub(in crate::resp) fn isolation(&self) -> Isolation {
-        isolation(&self.guard)
+        self.guard.limits.isolation
     }
 
     /// Converts the result of a read to an `Entry`, on which commands can be executed.
@@ -376,17 +368,11 @@ impl Requests {
     pub(in crate::resp) async fn delete(&self, key: Key) -> Result<CommandResult, ApiError> {
         let what = Box::new(removal());
         let ttl = Ttl::Keep(None);
-        match self.ask(key.clone(), Command::Update { what, ttl }).await {
-            Ok(done) => Ok(CommandResult {
-                found: was_present(&done),
-                ..CommandResult::default()
-            }),
-            Err(ApiError::Request(error)) => {
-                let plain = async || self.with_new_deadline().ask(key, Command::Delete).await;
-                Box::pin(self.route.guard.coordinator.delete_after(error, plain)).await
-            }
-            Err(refusal) => Err(refusal),
-        }
+        let done = self.ask(key, Command::Update { what, ttl }).await?;
+        Ok(CommandResult {
+            found: was_present(&done),
+            ..CommandResult::default()
+        })
     }
 
     /// Executes commands that may change one key, as one atomic update.

@@ -542,14 +542,6 @@ impl Workspace {
         self.events.clear();
     }
 
-    /// Whether there is anything to store. `may_write` is whether a command of the transaction could have written.
-    pub(in crate::resp) fn has_changes(&self, may_write: bool) -> bool {
-        let mut keys = self.keys.iter().zip(&self.entries);
-        keys.any(|(state, entry)| {
-            state.differs_from(entry) || may_write && state.needs_tombstone(entry)
-        })
-    }
-
     /// Removes all keys, and returns those that were read, with their changes. Keyspace events are ordered by the version of
     /// their write, so with events, a key that was created and deleted gets a tombstone.
     pub(in crate::resp) fn take_keys(&mut self, may_write: bool) -> Vec<TransactionKey> {
@@ -579,15 +571,6 @@ impl Workspace {
                 }
             });
         read.collect()
-    }
-
-    /// The keys whose new values are shorter than those that were read.
-    pub(in crate::resp) fn shrinking_keys(&self) -> impl Iterator<Item = &Key> {
-        let keys = self.keys.iter().zip(&self.entries);
-        let shrinks = |(state, entry): &(&KeyState, &Entry)| {
-            entry.raw().map(Value::size) < state.value.as_ref().map(Value::size)
-        };
-        keys.filter(shrinks).map(|(state, _)| &state.key)
     }
 }
 

@@ -203,10 +203,6 @@ pub enum Fault {
         "MASTERDOWN shard-cache: contended, not applied (other clients have changed or leased its keys for 10 s)"
     )]
     Contended,
-    #[error(
-        "ERR shard-cache: outcome not known, may be applied (only some of the changes of several keys are known to be stored)"
-    )]
-    PartlyStored,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
 }

@@ -3,10 +3,7 @@
 mod reads;
 mod tracking;
 
-use std::{
-    collections::{HashMap, HashSet},
-    sync::Arc,
-};
+use std::{collections::HashMap, sync::Arc};
 
 use super::{
     deletes,
@@ -15,10 +12,7 @@ use super::{
     unfinished::Unfinished,
 };
 use crate::{
-    coordinator::{
-        Leases, PerKeyCommit,
-        transaction::{self, Locking, Need, TransactionOptions},
-    },
+    coordinator::transaction::{self, Locking, Need, TransactionOptions},
     event::Event,
     key::Key,
     resp::{
@@ -34,7 +28,6 @@ use crate::{
         wire::fault::Fault,
     },
     sync::lock,
-    telemetry::Op,
     version::Version,
 };
 
@@ -71,8 +64,6 @@ pub(super) struct GroupAttempt<'a> {
     group: &'a Arc<Group>,
     plan: &'a mut Plan,
     transaction: transaction::Transaction<'a>,
-    /// Set while a member runs a release without intents.
-    per_key: Option<Leases<'a>>,
     /// For a client with CLIENT TRACKING, a request for each key.
     tracked: Vec<TrackedRequest<'a>>,
 }
@@ -90,7 +81,6 @@ impl<'a> GroupAttempt<'a> {
             group,
             plan,
             transaction: coordinator.begin_transaction(options, requests.trace.clone()),
-            per_key: (!coordinator.supports_transactions()).then(|| coordinator.leases()),
             tracked: Vec::new(),
         }
     }
@@ -129,8 +119,7 @@ impl<'a> GroupAttempt<'a> {
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
 
-        let uses_copies =
-            self.plan.uses_copies && self.per_key.is_none() && !route.notes_reads(group.first());
+        let uses_copies = self.plan.uses_copies && !route.notes_reads(group.first());
         state.workspace.copies = route.guard.coordinator.own_copies().filter(|_| uses_copies);
         // Other clients would change the keys of a long run before it ends.
         let is_speculative = !self.plan.is_long && state.workspace.read_copies()?;
@@ -271,43 +260,14 @@ impl<'a> GroupAttempt<'a> {
             self.plan.keys = workspace.known_keys();
         }
 
-        let shrinking = match self.per_key {
-            Some(_) if !workspace.has_changes(may_write) => return Ok(()),
-            Some(_) => workspace.shrinking_keys().cloned().collect(),
-            None => HashSet::new(),
-        };
         let keys = workspace.take_keys(may_write);
         if has_scripts && deletes::needs_parts(&keys) {
-            if self.per_key.is_none() {
-                self.transaction.confirm(&keys).await?;
-                self.transaction.release_leases();
-            }
+            self.transaction.confirm(&keys).await?;
+            self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;
             return Ok(());
         }
-        let Some(leases) = &self.per_key else {
-            return Ok(self.transaction.commit(keys).await?);
-        };
-        let (renewed, tracked) = (
-            self.requests.with_new_deadline(),
-            &self.requests.route.tracked,
-        );
-        let commit = PerKeyCommit {
-            keys,
-            watched: self
-                .group
-                .first()
-                .watched
-                .iter()
-                .map(|it| &it.key)
-                .collect(),
-            shrinking,
-            timeout: renewed
-                .deadline(Op::Update)?
-                .saturating_sub(renewed.arrived),
-            on_result: &|key, done| tracked.iter().for_each(|it| it.note_written(key, done)),
-        };
-        Ok(leases.commit(commit).await?)
+        Ok(self.transaction.commit(keys).await?)
     }
 
     /// An aborted attempt gives keys new versions without changing them. This must not fail the next one.

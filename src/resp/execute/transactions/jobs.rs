@@ -67,11 +67,10 @@ impl Job {
     pub(super) fn new(part: Arc<Part>, requests: Requests, recipient: Recipient) -> Self {
         let hashes = part.hashes();
         let coordinator = &requests.route.guard.coordinator;
-        let is_alone = !coordinator.supports_transactions()
-            || part
-                .members
-                .iter()
-                .any(|it| requests.route.notes_reads(&it.transaction));
+        let is_alone = part
+            .members
+            .iter()
+            .any(|it| requests.route.notes_reads(&it.transaction));
         Self {
             forwards: (!is_alone && part.forward.is_none()).then_some(0),
             think_time: part.forward.is_none().then(|| {
@@ -312,7 +311,7 @@ impl Job {
 fn may_concern_one(unfinished: &Unfinished) -> bool {
     match unfinished {
         Unfinished::Refused(refusal) => !may_be_applied(refusal),
-        Unfinished::Fault(Fault::Contended | Fault::PartlyStored) => false,
+        Unfinished::Fault(Fault::Contended) => false,
         Unfinished::Leased | Unfinished::Conflict | Unfinished::Long | Unfinished::Fault(_) => true,
     }
 }

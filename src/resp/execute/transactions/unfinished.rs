@@ -2,7 +2,7 @@
 
 use super::run::Results;
 use crate::{
-    coordinator::{NotStored, transaction::Setback},
+    coordinator::transaction::Setback,
     frontend::ApiError,
     resp::{execute::errors::refused, wire::fault::Fault},
 };
@@ -42,16 +42,6 @@ impl From<Setback> for Unfinished {
             Setback::Leased => Self::Leased,
             Setback::Conflict => Self::Conflict,
             Setback::Failed(error) => Self::Refused(error.into()),
-        }
-    }
-}
-
-impl From<NotStored> for Unfinished {
-    fn from(not_stored: NotStored) -> Self {
-        match not_stored {
-            NotStored::Conflict => Self::Conflict,
-            NotStored::Failed(error) => Self::Refused(error.into()),
-            NotStored::Partly => Self::Fault(Fault::PartlyStored),
         }
     }
 }

@@ -12,25 +12,20 @@ use crate::{
 const MESSAGE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
 
 impl Coordinator {
-    /// A lease that stops only atomic updates. `None` while a member runs a release without leases.
-    pub(in crate::coordinator) fn new_lease(&self) -> Option<Lease> {
-        self.supports_functions().then(|| Lease {
-            holder: Holder {
-                id: self.next_version(),
-                millis: 0,
-                waiting_since: 0,
-            },
-            is_released: false,
-            locks: false,
-        })
-    }
-
     /// Ends the reservations of an update that gives up. Otherwise, while one owner is unavailable, they would block the key
     /// until they expire. Owners end a reservation when its node releases a lease, even one that it does not hold.
     pub(super) fn end_reservations(&self, key: &Key) {
-        if let Some(unused) = self.new_lease() {
-            self.release(key, unused);
-        }
+        let holder = Holder {
+            id: self.next_version(),
+            millis: 0,
+            waiting_since: 0,
+        };
+        let unused = Lease {
+            holder,
+            is_released: true,
+            locks: false,
+        };
+        self.send_lease(key, unused);
     }
 
     /// Releases a lease without waiting for the owners. An owner that misses the message keeps the lease until it

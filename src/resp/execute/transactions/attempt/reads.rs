@@ -65,20 +65,13 @@ impl<'a> GroupAttempt<'a> {
             let reads = some.iter().map(|(place, need)| {
                 let key = state.workspace.key(*place);
                 let locking = match &promised {
-                    _ if !is_leasing || self.per_key.is_some() => Locking::None,
+                    _ if !is_leasing => Locking::None,
                     Some(promised) if promised.contains(key) => Locking::Promise,
                     Some(_) | None => Locking::Lease,
                 };
                 (key.clone(), *need, locking)
             });
             let reads = Vec::from_iter(reads);
-            if let Some(leases) = self.per_key.as_mut().filter(|_| self.plan.is_leasing)
-                && !leases
-                    .acquire(&Vec::from_iter(reads.iter().map(|it| it.0.clone())))
-                    .await
-            {
-                return Err(Unfinished::Leased);
-            }
             for ((place, need), read) in some.iter().zip(self.read(&reads).await?) {
                 state.workspace.store(*place, *need, read);
             }
