@@ -212,7 +212,7 @@ impl PeerParts {
                     kind: Kind::Updates(_) | Kind::Sequence(_) | Kind::Turn(_),
                     ..
                 }) if !is_addressee => OperationReply::Failed(Failure::NotFull),
-                Ok(operation) => self.execute(operation, now, batch.accepts_trees),
+                Ok(operation) => self.execute(operation, now),
                 Err(malformed) => {
                     self.log_malformed(malformed, now);
                     OperationReply::Failed(Failure::Broken)
@@ -231,7 +231,7 @@ impl PeerParts {
         }
     }
 
-    fn execute(&self, operation: Operation, now: Now, accepts_trees: bool) -> OperationReply {
+    fn execute(&self, operation: Operation, now: Now) -> OperationReply {
         if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) =
             operation.kind
         {
@@ -240,19 +240,19 @@ impl PeerParts {
         let (mut reply, staging) = (self.replica.handle(&operation, now), self.replica.staging());
         match (&operation.kind, &mut reply) {
             (Kind::Read { key, .. }, OperationReply::Read(reply)) => {
-                wire::sendable_reply(reply, key, staging, accepts_trees);
+                wire::sendable_reply(reply, key, staging);
             }
             (Kind::Read { key, .. }, OperationReply::Promised(reply, _)) => {
-                wire::sendable_reply(reply, key, staging, accepts_trees);
+                wire::sendable_reply(reply, key, staging);
             }
             (Kind::Reads { reads, .. }, OperationReply::Reads(replies)) => {
                 for (read, reply) in reads.iter().zip(replies) {
-                    wire::sendable_reply(reply, &read.key, staging, accepts_trees);
+                    wire::sendable_reply(reply, &read.key, staging);
                 }
             }
             _ => {}
         }
-        self.coordinator.compatible_reply(reply)
+        reply
     }
 
     fn log_malformed(&self, error: wire::Malformed, now: Now) {

@@ -116,17 +116,13 @@ impl Port {
     /// The settings of this node for a batch of commands in RESP2.
     fn caller(&self) -> Caller {
         let (guard, coordinator) = (&self.guard, &self.guard.coordinator);
-        let has_streams = coordinator.supports_streams();
         Caller {
-            has_streams,
-            has_large_elements: coordinator.supports_large_elements(),
-            has_events: has_streams && guard.has_events(),
+            has_events: guard.has_events(),
             protocol: Protocol::Resp2,
             system_offset: coordinator.system_offset(),
-            has_collections: coordinator.supports_functions(),
             seed: self.next_seeds(),
             script_timeout_millis: self.script_timeout_millis,
-            value_bytes_max: guard.resp_value_bytes_max().map_or(0, |max| max as u32),
+            value_bytes_max: guard.limits.max_resp_value_size.map_or(0, |max| max as u32),
         }
     }
 

@@ -292,14 +292,8 @@ fn modules_import_only_what_the_arrows_allow() {
 }
 
 /// The folders of the coordinator. Each imports only those before it.
-const COORDINATOR_FOLDERS: [&str; 6] = [
-    "exchange",
-    "plain",
-    "update",
-    "transaction",
-    "single_owner",
-    "mixed_cluster",
-];
+const COORDINATOR_FOLDERS: [&str; 5] =
+    ["exchange", "plain", "update", "transaction", "single_owner"];
 
 #[test]
 fn the_folders_of_the_coordinator_import_in_one_direction() {
@@ -325,18 +319,6 @@ fn the_folders_of_the_coordinator_import_in_one_direction() {
         "no import between the folders was found"
     );
     assert!(upwards.is_empty(), "these imports run upwards: {upwards:?}");
-}
-
-#[test]
-fn requests_check_the_features_of_members_only_in_mixed_cluster() {
-    let checking = ["crates/replication/src/coordinator", "src/resp"]
-        .into_iter()
-        .flat_map(sources)
-        .filter(|(_, text)| text.contains("Feature::"));
-    assert_eq!(
-        Vec::from_iter(checking.map(|(path, _)| path)),
-        ["crates/replication/src/coordinator/mixed_cluster/features.rs"]
-    );
 }
 
 #[test]

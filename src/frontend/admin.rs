@@ -125,8 +125,6 @@ pub enum AdminError {
     NoRing { name: String },
     #[error("{name} accepts no drain from a console, because its server.http.console is not `on`")]
     NoConsole { name: String },
-    #[error("a member runs an older release: run `shard-cache node drain` on {name} instead")]
-    OldMember { name: String },
     /// The reason is the other member's error.
     #[error("{reason}")]
     RefusedByMember { reason: String },
@@ -155,7 +153,6 @@ impl From<AdminError> for Status {
             | AdminError::OnlyMember { .. }
             | AdminError::NoRing { .. }
             | AdminError::NoConsole { .. }
-            | AdminError::OldMember { .. }
             | AdminError::RefusedByMember { .. }
             | AdminError::Config(_)
             | AdminError::Logs(LogsError::AlreadySet | LogsError::NotSet | LogsError::Thread(_)) => {

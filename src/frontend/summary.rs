@@ -7,7 +7,7 @@ use serde_json::{Value as Json, json};
 
 use crate::{
     collections::{Kind, kind_of},
-    coordinator::{Command, CommandResult, Coordinator},
+    coordinator::{Command, CommandResult},
     store::{Form, Value},
     update::{Effect, Function, Input},
 };
@@ -60,12 +60,8 @@ pub(crate) fn decode_function(encoded: &Bytes) -> Option<Arc<dyn Function>> {
 }
 
 /// The read whose result [`of_result`] takes.
-pub(crate) fn command(coordinator: &Coordinator) -> Command {
-    if coordinator.supports_streams() {
-        Command::Evaluate(Arc::new(Summary))
-    } else {
-        Command::Get
-    }
+pub(crate) fn command() -> Command {
+    Command::Evaluate(Arc::new(Summary))
 }
 
 /// Null if the key has no value.

@@ -71,7 +71,7 @@ pub(super) async fn live() -> &'static str {
     "ok\n"
 }
 
-/// `/readyz`. Older releases ignore the parameter `copied`, so a probe that uses it also works after a downgrade.
+/// `/readyz`.
 pub(super) async fn ready(
     State(guard): State<Arc<RequestGuard>>,
     ConnectInfo(caller): ConnectInfo<Caller>,

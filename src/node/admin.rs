@@ -20,7 +20,6 @@ use crate::{
     frontend::{AdminActions, AdminError, ClusterQueries as _, HintTarget},
     hints::TargetHints,
     peer::PeerQueries as _,
-    protocol::Feature,
     ring::{RingMember, affiliation::Cause},
     transport::CallError,
 };
@@ -68,9 +67,6 @@ impl AdminActions for NodeStatus {
         let result = match member {
             None => Err(AdminError::NoMember { node: name }),
             Some(member) if member.node_id == view.own => self.drain_for_peer(),
-            Some(_) if !Feature::Console.is_supported_by_all(&view) => {
-                Err(AdminError::OldMember { name })
-            }
             Some(member) => {
                 let call = self.context.transport.drain(member.node_id);
                 let failed = |error| match error {

@@ -152,12 +152,7 @@ impl Node {
             repair_rng,
         );
         spawn("repair", Box::pin(repair.run()));
-        let marks = Marks::new(
-            context(),
-            status.agreements.clone(),
-            quorums(config),
-            copier(None),
-        );
+        let marks = Marks::new(context(), quorums(config), copier(None));
         spawn("marks", Box::pin(marks.run()));
         let files = Arc::clone(status).watch_security_files();
         spawn("security files", Box::pin(files));

@@ -113,7 +113,7 @@ fn missing(members: &[(RingMember, String)]) -> String {
 /// What a peer has sent about its ring.
 #[derive(Debug)]
 pub(super) struct RingOffer {
-    /// `None` if the peer runs an older release.
+    /// `None` while the peer loads its data directory.
     pub(super) sender: Option<NodeId>,
     /// The roster that the peer is using.
     pub(super) live: Option<DatedRoster>,

@@ -43,7 +43,6 @@ use crate::{
     context::NodeContext,
     hints::PendingHints,
     key::KeyHash,
-    protocol::Feature,
     removal::{Removed, remove},
     repair::Agreements,
     ring::{
@@ -124,8 +123,8 @@ pub(super) struct RingController {
     parts: RingControllerParts,
     roster: Roster,
     own: RingMember,
-    /// Whether this node announces its replica set.
-    announces_set: bool,
+    /// Set by the first step, which announces the replica set.
+    has_announced_set: bool,
     announces_stop: bool,
     /// Set while the node has loaded its data directory, and has not decided yet if it uses the data.
     waiting: Option<Box<Waiting>>,
@@ -249,7 +248,7 @@ impl RingController {
             parts,
             roster,
             own,
-            announces_set: false,
+            has_announced_set: false,
             announces_stop: false,
             waiting: None,
             former_boots: Vec::new(),
@@ -334,9 +333,9 @@ impl RingController {
     async fn step(&mut self, attempt: &mut u64) {
         let view = self.view.borrow_and_update().clone();
         self.connect(&view);
-        let announces_set = !self.parts.replica_set.is_empty()
-            && Feature::ReplicaSets.is_supported_by_offline_members_too(&view);
-        if std::mem::replace(&mut self.announces_set, announces_set) != announces_set {
+        if !std::mem::replace(&mut self.has_announced_set, true)
+            && !self.parts.replica_set.is_empty()
+        {
             self.announce(self.phase()).await;
         }
         if self.is_waiting(&view).await || self.awaits_chosen_ring(&view) {
@@ -412,20 +411,11 @@ impl RingController {
 
     /// Tells the slot table, which holds the configurations of all slots, which members are alive or suspect.
     ///
-    /// The table needs this to replace the owners of a slot in several steps, so that the slot stays available. If a
-    /// member runs an older release that does not support these steps, the table gets `None`. It then replaces all
-    /// owners of a slot at once.
+    /// The table needs this to replace the owners of a slot in several steps, so that the slot stays available.
     fn update_present_members(&self, view: &View) {
-        let supports_successors = Feature::Successors.is_supported_by_all(view);
-        self.parts
-            .slots
-            .set_supports_successors(supports_successors);
-        let is_gradual = Feature::GradualMoves.is_supported_by_all(view);
         let peers = view.present().filter(|member| member.node_id != view.own);
         let lives = peers.map(RingMember::of).chain([self.own]);
-        self.parts
-            .slots
-            .set_present_members(is_gradual.then(|| lives.collect()));
+        self.parts.slots.set_present_members(lives.collect());
     }
 
     /// Begins, extends or ends the postponement of moves. Call it before a new ring is published.
@@ -625,7 +615,7 @@ impl RingController {
             ZonedMember {
                 member: self.own,
                 zone: self.parts.zone,
-                replica_set: ReplicaSetId::of_name(self.announced_set()),
+                replica_set: ReplicaSetId::of_name(&self.parts.replica_set),
             },
             joiners,
         );
@@ -783,7 +773,7 @@ impl RingController {
         let attachment = match self.roster.bootstrap() {
             None if self.waiting.is_some() => RECOVERING.to_vec(),
             bootstrap => {
-                let replica_set = self.announced_set();
+                let replica_set = self.parts.replica_set.as_str();
                 Attachment {
                     bootstrap,
                     replica_set,
@@ -797,14 +787,6 @@ impl RingController {
             .send_modify(|node_phase| node_phase.phase = phase);
         if let Err(error) = self.parts.membership.update_record(phase, attachment).await {
             tracing::error!(%error, "cannot update this node's record in the membership");
-        }
-    }
-
-    /// The name of this node's replica set. Empty while a member does not support sets.
-    fn announced_set(&self) -> &str {
-        match self.announces_set {
-            true => &self.parts.replica_set,
-            false => "",
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{Drained, Node, drain::SETTLE_INTERVAL};
-use crate::{config::OnStop, protocol::Feature};
+use crate::config::OnStop;
 
 /// Longest wait for the delivery of hints. Repair copies the records of hints that are lost.
 const HINTS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -14,17 +14,13 @@ impl Node {
         if self.status.config.on_stop() == OnStop::Leave {
             return false;
         }
-        let obstacle = if !self.context.wal.is_complete() {
-            "the log is not complete"
-        } else if !self.context.wal.is_recovering()
-            && !Feature::Restarts.is_supported_by_all(&self.view())
-        {
-            "a member runs an older release"
-        } else {
-            return true;
-        };
-        tracing::warn!("leaving the ring although node.on_stop is stay: {obstacle}");
-        false
+        let is_complete = self.context.wal.is_complete();
+        if !is_complete {
+            tracing::warn!(
+                "leaving the ring although node.on_stop is stay: the log is not complete"
+            );
+        }
+        is_complete
     }
 
     /// Stops the node within `node.drain_timeout`. It finishes the requests in flight, and syncs its log.

@@ -11,9 +11,9 @@ use super::PeerParts;
 use crate::{
     clock_skew::Sample,
     fetch,
-    key::{Key, Slot},
+    key::Slot,
     protocol,
-    store::{Inventory, Record, SlotSet, ValuesDigest},
+    store::{Inventory, SlotSet, ValuesDigest},
     survey::SurveyKind,
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
     version::Stamp,
@@ -125,10 +125,7 @@ impl PeerParts {
         let mut page = self
             .replica
             .scan(&slots, request.cursor, bytes_max, &held, now);
-        let references = match request.accepts_trees {
-            true => wire::encode_references(&mut page.records, self.replica.staging()),
-            false => self.flatten(&mut page.records).map(|()| Vec::new())?,
-        };
+        let references = wire::encode_references(&mut page.records, self.replica.staging());
         Ok(self.wal.write(peer::PullSlotsResponse {
             references,
             sender: self.queries.boot(),
@@ -137,25 +134,6 @@ impl PeerParts {
             next_cursor: page.next_cursor,
             ..wire::encode_remnants(&page.remnants)
         }))
-    }
-
-    /// Converts the trees of a page for a node that runs an older release.
-    fn flatten(&self, records: &mut [(Key, Record)]) -> Result<(), Status> {
-        for (key, record) in records {
-            *record = wire::flattened(record).ok_or_else(|| {
-                if let Some(suppressed) = self.log_limiter.due(self.clock.monotonic()) {
-                    let (key, bytes) = (String::from_utf8_lossy(key.bytes()), record.payload_bytes());
-                    tracing::warn!(
-                        ?key,
-                        bytes,
-                        suppressed,
-                        "a member with an older release cannot copy a large value: delete the key, or upgrade the member"
-                    );
-                }
-                Status::failed_precondition("a value is too large for the requesting release")
-            })?;
-        }
-        Ok(())
     }
 
     pub(super) async fn fetch(&self, request: peer::FetchRequest) -> Reply<peer::FetchResponse> {

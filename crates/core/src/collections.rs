@@ -6,8 +6,8 @@
 //!
 //! Streams and hashes with expiring fields have no packed form. A small one is a flat value with an `encoded` tree.
 //!
-//! Older releases pack collections of any size, with an index. Such a value stays as it is until its next change, and
-//! [`flatten`] writes one for these releases.
+//! [`flatten`] packs a collection of any size, with an index. Old data directories also contain such values. They stay as they
+//! are until their next change.
 //!
 //! Clients can write any flat value over gRPC. If the entries of a value don't fit its format, `read` returns
 //! [`Malformed`]. If the index is damaged, look-ups may miss entries, and entries at wrong offsets read as empty. Even
@@ -42,11 +42,8 @@ pub use self::{
 };
 use crate::{tree::TreeKind, value::Value};
 
-/// Largest element, with its name and its value, while a member has a protocol version below 16, in bytes. Such a member
-/// fetches an element in one message.
-pub const ELEMENT_BYTES_MAX: usize = 8 << 20;
-/// Largest element otherwise, if the limit on values allows it. The log has an element in one frame.
-pub const LARGE_ELEMENT_BYTES_MAX: usize = 128 << 20;
+/// Largest element with its name and its value, in bytes, if the limit on values allows it. The log has an element in one frame.
+pub const ELEMENT_BYTES_MAX: usize = 128 << 20;
 
 /// The type of a collection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -127,7 +124,7 @@ pub fn has_expiring_fields(value: &Value) -> bool {
     encoded::tree_kind(value) == Some(TreeKind::ExpiringHash)
 }
 
-/// The bytes of a value as older releases store it. Copies a tree. Equal trees have equal results.
+/// The bytes of a value, with a collection in its packed form. Copies a tree. Equal trees have equal results.
 #[inline]
 pub fn flatten(value: Value) -> Bytes {
     match value {

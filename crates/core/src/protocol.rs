@@ -17,52 +17,6 @@ pub const NEWEST: u8 = 21;
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Feature {
-    /// The owners of a slot change in several steps. Members with an older protocol version replace all owners at once.
-    GradualMoves = 2,
-    /// Atomic updates. Older members do not support promises, and would store records that an owner has promised to
-    /// reject.
-    Updates = 3,
-    /// Multi-slot queries and flushes. Older members would restore flushed keys.
-    Surveys = 4,
-    /// Scan cursors below 2^53, which JavaScript clients can represent. Older members would misread these cursors, and
-    /// continue the scan at the wrong key.
-    SmallCursors = 5,
-    /// A node can forward a Redis command to one owner of the key, which executes it on the key's value. Also adds
-    /// lists, sets and sorted sets.
-    Functions = 6,
-    /// Published messages and reports of changed keys. Also adds the blocking Redis commands.
-    Notifications = 7,
-    /// A node with a data directory keeps its boot id across restarts. Older members cannot tell it that the directory is
-    /// a stale copy.
-    Restarts = 8,
-    /// Reads that do not count as an access, and the drain of a node by another one. Members with this version also have a
-    /// history.
-    Console = 9,
-    /// Nodes that have lost power stand for their former boot ids. Older members would declare their slots lost.
-    Successors = 10,
-    /// Owners seal slots before they raise marks, and new owners remove outdated records by the marks of their sources.
-    Seals = 11,
-    /// Large values travel as trees, their patches and references. Older members get whole flat values.
-    Trees = 12,
-    /// Intents, decision records, turns, and leases that stop plain writes. With older members, commands on several keys
-    /// are atomic only for each key.
-    Transactions = 13,
-    /// Streams, hashes with expiring fields, and keyspace notifications. Older members cannot store these values.
-    Streams = 14,
-    /// One operation reads several keys. Older members get an operation for each key.
-    Reads = 15,
-    /// Owners report access counts and remove expired fields, and a fetch splits large elements.
-    FullCaches = 16,
-    /// Receipts, fences and proposals. With older members, a plain write can take effect twice, and the failure of a node
-    /// can leave the outcome of other nodes' updates unknown.
-    Receipts = 17,
-    /// Proposals of updates and transactions, locks, deltas, and the sequencer. With older members, an update takes two round
-    /// trips, and a transaction up to six.
-    Proposals = 18,
-    /// Replica sets and local reads. Older members would compute other owners, and do not report the hints that they keep.
-    ReplicaSets = 19,
-    /// Barriers, which order the keyspace events of a key, and reports of usage. Older members would not answer a barrier.
-    Barriers = 20,
     /// Rings refuse each other, and a finished handoff proves a slot. Older members give up their ring for an older one.
     Safeguards = 21,
 }

@@ -61,17 +61,7 @@ impl TooManyPrefixes {
     }
 }
 
-/// Why notices cannot be exchanged. Nothing has changed.
+/// The notices of a peer belong to a session that has ended. Nothing has changed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum Refusal {
-    #[error(
-        "a member of the cluster runs a release without messages, blocking commands and tracking: upgrade it first"
-    )]
-    OldMember,
-    #[error("the notices belong to a session that has ended")]
-    OldSession,
-    #[error(
-        "a member of the cluster runs a release without keyspace notifications: upgrade it first"
-    )]
-    NoEvents,
-}
+#[error("the notices belong to a session that has ended")]
+pub struct EndedSession;

@@ -265,9 +265,7 @@ pub enum UpdateError {
 /// Why an update was not applied.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NotUpdated {
-    #[error(
-        "old_member: a member of the cluster runs a release that does not support atomic updates"
-    )]
+    #[error("old_member: a member of the cluster runs a release that does not know this command")]
     OldMember,
     #[error("queue_full: {max} updates of this key are already queued (limit: updates.queue_max)")]
     QueueFull { max: u32 },
@@ -560,7 +558,7 @@ impl Update {
         unmet.map(|unmet| UpdateOutcome::not_applied(unmet, current, version))
     }
 
-    /// Whether the change is a function. Nodes that run an older release cannot execute functions.
+    /// Whether the change is a function.
     #[must_use]
     pub const fn is_function(&self) -> bool {
         matches!(self.change, Change::Function(_) | Change::Encoded(_))

@@ -93,7 +93,7 @@ impl Settings {
         now_millis: 0,
         system_offset: 0,
         bytes_max: 512 << 20,
-        element_bytes_max: collections::LARGE_ELEMENT_BYTES_MAX,
+        element_bytes_max: collections::ELEMENT_BYTES_MAX,
     };
 }
 

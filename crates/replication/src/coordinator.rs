@@ -15,7 +15,6 @@
 //! 3. `update`: atomic updates of one key.
 //! 4. `transaction`: atomic changes of several keys.
 //! 5. `single_owner`: requests for keys that only this node owns, and local reads.
-//! 6. `mixed_cluster`: what is only needed while a member runs an older release.
 //!
 //! The files beside them import no folder:
 //!
@@ -30,7 +29,6 @@ mod executors;
 pub mod explanation;
 mod failed_logs;
 mod hot_keys;
-mod mixed_cluster;
 mod plain;
 mod request;
 mod single_owner;
@@ -540,7 +538,7 @@ impl Coordinator {
 
     /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.
     fn has_receipts(&self, placement: &Placement) -> bool {
-        placement.configuration.single_owner() != Some(self.own) && self.supports_receipts()
+        placement.configuration.single_owner() != Some(self.own)
     }
 
     /// This node's place among the owners of a key, from 0. `None` if it is no owner.

@@ -15,7 +15,6 @@ use crate::{
     coordinator::Coordinator,
     key::Key,
     notifications::Notifications,
-    protocol::Feature,
     update::{Effect, Function, Input, NewValue},
     workers::yield_to_ready_tasks,
 };
@@ -80,9 +79,7 @@ pub async fn run(
 ) {
     loop {
         context.clock.tick(INTERVAL).await;
-        let is_supported =
-            Feature::FullCaches.is_supported_by_offline_members_too(&context.view.borrow());
-        if is_supported && coordinator.check_admitting().is_ok() {
+        if coordinator.check_admitting().is_ok() {
             let due = coordinator.now_millis().saturating_sub(DELAY_MILLIS);
             let keys = stream::iter(context.store.with_expired_fields(due)).boxed();
             let free = |key| async {

@@ -21,7 +21,6 @@ pub use self::source::serve;
 use crate::{
     context::NodeContext,
     patch::Patch,
-    protocol::Feature,
     staging::{self, Chain, NotFetched, Purpose, Staging, Wanted},
     store::{Body, Record, Value},
     transport::{
@@ -53,24 +52,13 @@ pub async fn run(context: NodeContext) {
     }
 }
 
-/// Drops old staged values, and follows the protocol versions of the members. Runs until the node stops.
+/// Drops old staged values. Runs until the node stops.
 pub async fn tend_staging(context: NodeContext) {
-    let (staging, mut view) = (context.replica.staging(), context.view.clone());
-    let mut tick = context.clock.tick(TICK);
     loop {
-        let is_supported =
-            Feature::Trees.is_supported_by_offline_members_too(&view.borrow_and_update());
-        staging.set_supported(is_supported);
-        tokio::select! {
-            biased;
-            () = &mut tick => {
-                let (staged_bytes, backlog_bytes) = staging.tick();
-                context.metrics.staged_bytes.set(staged_bytes as i64);
-                context.metrics.backlog_bytes.set(backlog_bytes as i64);
-                tick = context.clock.tick(TICK);
-            }
-            Ok(()) = view.changed() => {}
-        }
+        context.clock.tick(TICK).await;
+        let (staged_bytes, backlog_bytes) = context.replica.staging().tick();
+        context.metrics.staged_bytes.set(staged_bytes as i64);
+        context.metrics.backlog_bytes.set(backlog_bytes as i64);
     }
 }
 

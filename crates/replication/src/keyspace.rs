@@ -23,9 +23,8 @@ use bytes::Bytes;
 use crate::{
     clock::Monotonic,
     context::NodeContext,
-    coordinator::{Coordinator, Unavailable},
+    coordinator::Coordinator,
     key::{DATABASES, Database, Slot},
-    protocol::Feature,
     slot_set::SlotSet,
 };
 
@@ -97,13 +96,5 @@ impl Keyspace {
 
     fn covers(&self, slot: Slot) -> bool {
         self.within.as_ref().is_none_or(|it| it.contains(slot))
-    }
-
-    fn check_members(&self) -> Result<(), Unavailable> {
-        if Feature::Surveys.is_supported_by_all(&self.context.view.borrow()) {
-            Ok(())
-        } else {
-            Err(Unavailable::OldMember)
-        }
     }
 }

@@ -39,11 +39,10 @@ pub use self::{
     topics::{Delivery, Subscriber},
 };
 use self::{events::Events, reporting::Watchers, state::State};
-pub use crate::subscription::{Refusal, TooManyPrefixes, Topic, TopicKind};
+pub use crate::subscription::{EndedSession, TooManyPrefixes, Topic, TopicKind};
 use crate::{
     context::NodeContext,
     event::EventFlags,
-    protocol::Feature,
     ring::slot::Quorums,
     sync::{Mutex, MutexGuard, lock},
 };
@@ -102,15 +101,6 @@ impl Notifications {
             },
         );
         this
-    }
-
-    /// Checks that all members support notices.
-    ///
-    /// # Errors
-    /// [`Refusal::OldMember`].
-    pub fn check_supported(&self) -> Result<(), Refusal> {
-        let is_supported = Feature::Notifications.is_supported_by_all(&self.context.view.borrow());
-        is_supported.then_some(()).ok_or(Refusal::OldMember)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

@@ -11,7 +11,6 @@ use tokio::sync::mpsc;
 use crate::{
     context::NodeContext,
     coordinator::Coordinator,
-    protocol::Feature,
     ring::RingMember,
     slot_copy::polling::with_timeout,
     store::{AccessCount, Lacking},
@@ -80,11 +79,7 @@ async fn restore_all(
 
 /// The counts that are due, by their recipients.
 fn take_reports(context: &NodeContext) -> BTreeMap<RingMember, Vec<AccessCount>> {
-    let is_on = {
-        let view = context.view.borrow();
-        view.present().nth(1).is_some()
-            && Feature::FullCaches.is_supported_by_offline_members_too(&view)
-    };
+    let is_on = context.view.borrow().present().nth(1).is_some();
     let period = context.clock.monotonic().as_secs() / PERIOD_SECONDS;
     let (snapshot, mut reports) = (context.map.snapshot.load(), BTreeMap::<_, Vec<_>>::new());
     let counts = context

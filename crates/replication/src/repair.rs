@@ -184,7 +184,6 @@ impl Repair {
         if self.slots.counts().unsettled > 0 || self.refused.contains_key(&peer) {
             return;
         }
-        self.agreements.record_own(peer.boot_id, agreed_millis);
         let report = SlotComparison {
             agreed_millis,
             ..SlotComparison::default()

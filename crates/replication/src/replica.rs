@@ -239,15 +239,15 @@ impl Replica {
                 };
                 let Some(vote) = vote else {
                     // This node is not in the coordinator's configuration, so its answer cannot count towards a quorum.
-                    // It still stores a client's write or a write-back (read repair) if the slot has the same root on
+                    // It still stores a client's write if the slot has the same root on
                     // both nodes. It does not store the result of an atomic update, because in the present
                     // configuration another coordinator may have settled the key without this result.
-                    if matches!(origin, Origin::Client | Origin::Read)
+                    if *origin == Origin::Client
                         && self.snapshot.root(operation.slot) == Some(configuration.root)
                     {
                         // A merge may exceed the limits of a store that does not evict all values. A client's write
                         // must not, because no owner may have accepted it.
-                        if *origin == Origin::Client && self.store.eviction() != Eviction::All {
+                        if self.store.eviction() != Eviction::All {
                             self.store.write(key, record, now_millis);
                         } else {
                             self.store.merge(key, record.clone(), now_millis);

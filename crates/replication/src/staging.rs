@@ -15,10 +15,7 @@ mod tests;
 
 use std::{
     collections::{BTreeMap, VecDeque},
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
+    sync::Arc,
     time::Duration,
 };
 
@@ -168,7 +165,6 @@ pub struct Staging {
     pub limits: StagingLimits,
     state: Mutex<State>,
     queued: Notify,
-    is_supported: AtomicBool,
 }
 
 impl Staging {
@@ -178,18 +174,7 @@ impl Staging {
             limits,
             state: Mutex::new(State::default()),
             queued: Notify::new(),
-            is_supported: AtomicBool::new(false),
         }
-    }
-
-    /// Whether all members support trees, including those that are offline.
-    #[inline]
-    pub fn is_supported(&self) -> bool {
-        self.is_supported.load(Ordering::Relaxed)
-    }
-
-    pub fn set_supported(&self, is_supported: bool) {
-        self.is_supported.store(is_supported, Ordering::Relaxed);
     }
 
     /// The tree of a record, if it is too large for a message.

@@ -289,14 +289,6 @@ impl Peers {
         map.changed.notify_waiters();
     }
 
-    /// Sets the highest version of the protocol between nodes that every member supports.
-    pub fn set_protocol(&self, protocol: u8) {
-        self.view.send_modify(|view| {
-            let members = Arc::make_mut(view).members.iter_mut();
-            members.for_each(|member| member.protocol_max = protocol);
-        });
-    }
-
     /// Sets the members of the view.
     pub fn show(&self, members: Vec<Member>) {
         self.view

@@ -342,9 +342,9 @@ pub struct PushPull {
     pub ring: Bytes,
     /// Commands of operators that apply to the whole cluster, such as `cluster forget`. Empty if there are none.
     pub commands: Bytes,
-    /// `None` from older releases, and while the node loads its data directory.
+    /// `None` while the node loads its data directory.
     pub recovery: Option<shard_cache_proto::peer::Recovery>,
-    /// The ring to which the node belongs. Empty from older releases, and from nodes that have not started yet.
+    /// The ring to which the node belongs. Empty from release 1.0.0, and from nodes that have not started yet.
     pub affiliation: Bytes,
 }
 

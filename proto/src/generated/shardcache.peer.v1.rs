@@ -22,7 +22,7 @@ pub struct Batch {
     pub clock: u64,
     #[prost(message, repeated, tag = "4")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
-    /// Replies may have trees. Since version 12 of the protocol between nodes.
+    /// Always true. Without it, release 1.0.0 flattens the trees in its replies.
     #[prost(bool, tag = "5")]
     pub accepts_trees: bool,
 }
@@ -55,7 +55,6 @@ pub mod operation {
         Write(super::Write),
         #[prost(message, tag = "7")]
         Read(super::Read),
-        /// Since version 3 of the protocol between nodes, like the fields and outcomes for promises.
         #[prost(message, tag = "8")]
         Updates(super::Updates),
         #[prost(message, tag = "9")]
@@ -64,22 +63,16 @@ pub mod operation {
         /// reply with NO_BASE.
         #[prost(message, tag = "10")]
         Patch(super::Write),
-        /// A write with a tree, a patch or a reference. Older receivers reject this field, whereas they would take a tree in
-        /// `write` for a tombstone. Since version 12 of the protocol between nodes.
+        /// A write with a tree, a patch or a reference.
         #[prost(message, tag = "11")]
         LargeWrite(super::Write),
-        /// Since version 13 of the protocol between nodes.
         #[prost(message, tag = "12")]
         Turn(super::Turn),
-        /// `slot` and `configuration` are those of the first key. Since version 15 of the protocol between nodes.
+        /// `slot` and `configuration` are those of the first key.
         #[prost(message, tag = "13")]
         Reads(super::Reads),
-        /// Since version 17 of the protocol between nodes.
         #[prost(message, tag = "14")]
         NoteQuery(super::NoteQuery),
-        /// The further kinds exist since version 18 of the protocol between nodes. Older receivers reject them, whereas they would
-        /// ignore a new field of a known kind.
-        ///
         /// A write with `proposal` or `delta`.
         #[prost(message, tag = "15")]
         BasedWrite(super::Write),
@@ -126,14 +119,14 @@ pub struct Write {
     /// Only in a reference: the node from which the receiver fetches the value.
     #[prost(fixed64, optional, tag = "6")]
     pub source: ::core::option::Option<u64>,
-    /// This field and the next exist since version 17 of the protocol between nodes. docs/internals/writes.md has their rules.
+    /// docs/internals/writes.md has the rules of this field and the next.
     #[prost(enumeration = "write::Rule", tag = "7")]
     pub rule: i32,
     /// Only with `update`.
     #[prost(message, optional, boxed, tag = "8")]
     pub receipts: ::core::option::Option<::prost::alloc::boxed::Box<ReceiptList>>,
-    /// This field and the next exist since version 18 of the protocol between nodes. If it is set, the update had no prepare
-    /// round. The receiver stores the record only if its own copy does not change this base.
+    /// If it is set, the update had no prepare round. The receiver stores the record only if its own copy does not change this
+    /// base.
     #[prost(message, optional, tag = "9")]
     pub proposal: ::core::option::Option<Base>,
     /// With `base`: the value of the record is a delta, in the encoding of crates/core/src/patch.rs.
@@ -310,7 +303,7 @@ pub struct Forward {
     /// Hashes of keys that their scripts have used without declaring them.
     #[prost(fixed64, repeated, tag = "3")]
     pub found_keys: ::prost::alloc::vec::Vec<u64>,
-    /// The replies must list the changed keys. Since version 19 of the protocol between nodes.
+    /// The replies must list the changed keys.
     #[prost(bool, tag = "4")]
     pub wants_changed_keys: bool,
 }
@@ -553,8 +546,7 @@ pub struct Read {
     /// Return the cause of a miss. Only set for requests with `explain`.
     #[prost(bool, tag = "3")]
     pub explain: bool,
-    /// Return only the version if the value is longer than this. 0 for no limit. Older receivers ignore this field and
-    /// always return the value.
+    /// Return only the version if the value is longer than this. 0 for no limit.
     #[prost(uint32, tag = "4")]
     pub value_bytes_max: u32,
     /// Set in the first round of an atomic update: asks the receiver to promise that it will store nothing older than this
@@ -563,32 +555,31 @@ pub struct Read {
     pub ballot: ::core::option::Option<Ballot>,
     /// The transaction to which this read belongs. While a transaction holds the lease of a key, the receiver refuses
     /// other leases and promises for this key. With `ballot`, the transaction uses its lease. Without, it acquires the
-    /// lease. Since version 6 of the protocol between nodes.
+    /// lease.
     #[prost(message, optional, tag = "6")]
     pub lease_holder: ::core::option::Option<Ballot>,
     /// The transaction releases its lease instead.
     #[prost(bool, tag = "7")]
     pub releases_lease: bool,
     /// An encoded Function that only reads. If the value is longer than `value_bytes_max`, the receiver returns the reply
-    /// of the function with the version. Since version 6 of the protocol between nodes.
+    /// of the function with the version.
     #[prost(bytes = "bytes", tag = "8")]
     pub function: ::prost::bytes::Bytes,
-    /// The read does not count as an access for eviction. Since version 9 of the protocol between nodes.
+    /// The read does not count as an access for eviction.
     #[prost(bool, tag = "9")]
     pub peek: bool,
     /// How long the leases of `lease_holder` last after this read, in milliseconds. If it is set, they also stop plain writes,
-    /// a promise acquires the lease, and the reply can have an intent. Since version 13 of the protocol between nodes.
+    /// a promise acquires the lease, and the reply can have an intent.
     #[prost(uint32, tag = "10")]
     pub lease_millis: u32,
-    /// Reply with LEASED if a transaction may have changed the slot in the last 2 s. Since version 13 of the protocol between
-    /// nodes.
+    /// Reply with LEASED if a transaction may have changed the slot in the last 2 s.
     #[prost(bool, tag = "11")]
     pub avoids_transactions: bool,
-    /// Return the key's receipt list with the promise. Since version 17 of the protocol between nodes.
+    /// Return the key's receipt list with the promise.
     #[prost(bool, tag = "12")]
     pub wants_receipts: bool,
     /// Set if the transaction has lost earlier attempts: the stamp of the first one. The receiver keeps the key for the oldest
-    /// such transaction. Since version 18 of the protocol between nodes.
+    /// such transaction.
     #[prost(fixed64, tag = "13")]
     pub waiting_since: u64,
 }
@@ -661,7 +652,7 @@ pub struct Updates {
     pub asker: u64,
     #[prost(message, repeated, tag = "3")]
     pub updates: ::prost::alloc::vec::Vec<Update>,
-    /// The id of the request, if it gets a receipt. This field and the next exist since version 17 of the protocol between nodes.
+    /// The id of the request, if it gets a receipt.
     #[prost(message, optional, tag = "4")]
     pub id: ::core::option::Option<Ballot>,
     /// The request needs an accept round even if it changes nothing, because it is a repetition or a fence.
@@ -682,11 +673,10 @@ pub struct Update {
     /// Whether an existing value keeps its expiry.
     #[prost(bool, tag = "14")]
     pub keeps_expiry: bool,
-    /// The result of `delete` needs no previous value. Since version 12 of the protocol between nodes.
-    /// Since version 17 also for other changes.
+    /// The result needs no previous value.
     #[prost(bool, tag = "16")]
     pub omits_before: bool,
-    /// The update continues the plain write with this version. Since version 17 of the protocol between nodes.
+    /// The update continues the plain write with this version.
     #[prost(message, optional, tag = "17")]
     pub continues: ::core::option::Option<Ballot>,
     #[prost(oneof = "update::Condition", tags = "3, 4, 5, 6")]
@@ -765,7 +755,7 @@ pub mod updated {
         #[prost(bytes = "bytes", optional, tag = "10")]
         pub reply: ::core::option::Option<::prost::bytes::Bytes>,
         /// If `before` or `reply` is too large for a message: the version under which the receiver fetches it as a value of
-        /// the key. Since version 12 of the protocol between nodes.
+        /// the key.
         #[prost(message, optional, tag = "11")]
         pub staged_before: ::core::option::Option<super::Ballot>,
         #[prost(message, optional, tag = "12")]
@@ -801,15 +791,14 @@ pub mod updated {
         Contended = 12,
         /// The value is a collection, and the change needs a string.
         WrongType = 13,
-        /// As in Reply. Since version 7 of the protocol between nodes.
+        /// As in Reply.
         OutOfMemory = 14,
-        /// Since version 11 of the protocol between nodes.
         TombstonesFull = 15,
         /// Another node must execute the request. Only for requests with an id, like the next outcome.
         Declined = 16,
         /// The asker has applied the request itself, with the ballot in `version`.
         AppliedBefore = 17,
-        /// A transaction holds the lease of the key. Since version 18 of the protocol between nodes.
+        /// A transaction holds the lease of the key.
         Leased = 18,
     }
     impl Outcome {
@@ -889,20 +878,19 @@ pub struct Function {
     /// CPU time after which a script is stopped, in milliseconds.
     #[prost(uint32, tag = "7")]
     pub script_timeout_millis: u32,
-    /// Largest value that the commands may create. 0 for the receiver's server.cache.max_value_size. Since version 12 of the
-    /// protocol between nodes.
+    /// Largest value that the commands may create. 0 for the receiver's server.cache.max_value_size.
     #[prost(uint32, tag = "8")]
     pub value_bytes_max: u32,
-    /// All members support streams and expiring fields. Since version 14 of the protocol between nodes.
+    /// Always true. Without it, release 1.0.0 rejects streams and expiring fields.
     #[prost(bool, tag = "9")]
     pub has_streams: bool,
-    /// The reply ends with the names of the keyspace events, separated by spaces, and their size in four bytes. Since version 14.
+    /// The reply ends with the names of the keyspace events, separated by spaces, and their size in four bytes.
     #[prost(bool, tag = "10")]
     pub has_events: bool,
-    /// All members can fetch elements above 8 MiB. Since version 16.
+    /// Always true. Without it, release 1.0.0 rejects elements above 8 MiB.
     #[prost(bool, tag = "11")]
     pub has_large_elements: bool,
-    /// The function has no commands, and removes expired fields of a hash instead. Since version 16.
+    /// The function has no commands, and removes expired fields of a hash instead.
     #[prost(bool, tag = "12")]
     pub removes_expired_fields: bool,
 }
@@ -1006,7 +994,7 @@ pub mod record {
         Ghost = 4,
         /// In a miss: a value up to this version may have existed here.
         Unsure = 5,
-        /// The value is a tree in the encoding of crates/core/src/tree.rs. Since version 12 of the protocol between nodes.
+        /// The value is a tree in the encoding of crates/core/src/tree.rs.
         Tree = 6,
     }
     impl Kind {
@@ -1054,11 +1042,10 @@ pub struct ReplyBatch {
     /// The position up to which the sender has synced its write-ahead log. 0 without a data directory.
     #[prost(fixed64, tag = "5")]
     pub durable_mark: u64,
-    /// The lower median of the sender's round-trip times to its peers, in microseconds. 0 if it is not known. Since version 18 of
-    /// the protocol between nodes.
+    /// The lower median of the sender's round-trip times to its peers, in microseconds. 0 if it is not known.
     #[prost(uint32, tag = "6")]
     pub round_trip_micros: u32,
-    /// The ids of the nodes for which the sender has a backlog of hints. Since version 19 of the protocol between nodes.
+    /// The ids of the nodes for which the sender has a backlog of hints.
     #[prost(fixed64, repeated, tag = "7")]
     pub hint_targets: ::prost::alloc::vec::Vec<u64>,
     /// Whether the sender's write-ahead log fails or lacks room. Since version 21 of the protocol between nodes.
@@ -1098,7 +1085,7 @@ pub struct Reply {
     /// read with `lease_millis`: the outline of an intent or a large value, in the encoding of crates/core/src/intent.rs.
     #[prost(bytes = "bytes", tag = "9")]
     pub function_reply: ::prost::bytes::Bytes,
-    /// For OK to Reads. Since version 15 of the protocol between nodes.
+    /// For OK to Reads.
     #[prost(message, optional, boxed, tag = "10")]
     pub reads: ::core::option::Option<::prost::alloc::boxed::Box<ReadReplies>>,
     /// For a promise to a read with `wants_receipts`. Absent if no update of the slot is known.
@@ -1146,8 +1133,7 @@ pub mod reply {
         /// Another transaction holds the lease of the key. For a read: the key has an intent.
         Leased = 14,
         /// The replica has no room for the record, and server.cache.eviction forbids it to evict entries. It has changed
-        /// nothing. For a delete or a promise: its tombstones are at their limit. Since version 7 of the protocol between
-        /// nodes.
+        /// nothing. For a delete or a promise: its tombstones are at their limit.
         OutOfMemory = 15,
         /// The replica's write-ahead log fails or is full, and it has changed nothing. Since version 21 of the protocol between
         /// nodes.
@@ -1253,8 +1239,7 @@ pub struct PushPullResponse {
     #[prost(bytes = "bytes", tag = "6")]
     pub affiliation: ::prost::bytes::Bytes,
 }
-/// What a node with a data directory needs to decide whether it continues its ring after a restart. Since version 8 of the
-/// protocol between nodes. Absent while the sender loads its data directory.
+/// What a node with a data directory needs to decide whether it continues its ring after a restart. Absent while the sender loads its data directory.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Recovery {
     /// Node id of the sender.
@@ -1309,7 +1294,7 @@ pub struct PullSlotsRequest {
     /// Hashes of the key and version of records that the sender already has. The response omits them.
     #[prost(fixed64, repeated, tag = "6")]
     pub held: ::prost::alloc::vec::Vec<u64>,
-    /// The response may have trees and references. Since version 12 of the protocol between nodes.
+    /// Always true. Without it, release 1.0.0 flattens the trees in its response.
     #[prost(bool, tag = "7")]
     pub accepts_trees: bool,
 }
@@ -1343,7 +1328,6 @@ pub struct FetchRequest {
     #[prost(fixed64, tag = "7")]
     pub seed: u64,
     /// For ENTRIES: the bytes of the first entry that the sender already has. If it is absent, the page has whole entries.
-    /// Older releases ignore this field.
     #[prost(uint64, optional, tag = "8")]
     pub offset: ::core::option::Option<u64>,
 }
@@ -1450,19 +1434,18 @@ pub struct PullSlotsResponse {
     pub promised: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
     #[prost(message, repeated, tag = "10")]
     pub flushed: ::prost::alloc::vec::Vec<Flushed>,
-    /// Absent in older releases.
     #[prost(message, optional, tag = "11")]
     pub omitted: ::core::option::Option<pull_slots_response::Omitted>,
     /// Per slot: a value up to this version that the sender lacks puts its key in doubt.
     #[prost(message, repeated, tag = "12")]
     pub cutoffs: ::prost::alloc::vec::Vec<pull_slots_response::Trace>,
-    /// Values of the page that are too large for `records`. Only if the request accepts trees.
+    /// Values of the page that are too large for `records`.
     #[prost(message, repeated, tag = "13")]
     pub references: ::prost::alloc::vec::Vec<Reference>,
-    /// The popular values of the page, including omitted ones. Older releases ignore this field.
+    /// The popular values of the page, including omitted ones.
     #[prost(message, optional, tag = "14")]
     pub popular: ::core::option::Option<AccessCounts>,
-    /// The receipt lists of the page, including those of omitted records. Older releases ignore this field and the next.
+    /// The receipt lists of the page, including those of omitted records.
     #[prost(message, repeated, tag = "15")]
     pub receipts: ::prost::alloc::vec::Vec<pull_slots_response::PlacedReceipts>,
     /// Per slot: the sender may have forgotten receipt lists up to this version.
@@ -1638,10 +1621,10 @@ pub mod exchange_slots_response {
         #[prost(bool, tag = "8")]
         pub settled: bool,
         /// In the answer to a pull: the earlier boot ids whose data the sender has, except for what was not synced before a
-        /// power loss. Protocol version 10.
+        /// power loss.
         #[prost(fixed64, repeated, tag = "9")]
         pub former_boots: ::prost::alloc::vec::Vec<u64>,
-        /// In the answer to a pull: the sender may have forgotten receipt lists up to this version. Older releases ignore it.
+        /// In the answer to a pull: the sender may have forgotten receipt lists up to this version.
         #[prost(message, optional, tag = "10")]
         pub horizon: ::core::option::Option<super::Ballot>,
         /// In the answer to a pull: the highest configuration in which the sender had every earlier write without being full. 0 if
@@ -1674,7 +1657,7 @@ pub struct CompareSlotsRequest {
     #[prost(message, repeated, tag = "8")]
     pub flushed: ::prost::alloc::vec::Vec<Flushed>,
     /// For each slot, the digest of the sender's values, and whether the sender has a mark. Owners drop tombstones at
-    /// different times, so only the values are compared if one of them has a mark. Empty in older releases.
+    /// different times, so only the values are compared if one of them has a mark.
     #[prost(fixed64, repeated, tag = "9")]
     pub value_digests: ::prost::alloc::vec::Vec<u64>,
     #[prost(bool, repeated, tag = "10")]
@@ -1749,10 +1732,10 @@ pub mod survey_request {
         #[prost(message, tag = "9")]
         Flush(Flush),
         /// Acknowledge no more writes up to this version, and raise the slots' cutoffs to it soon. Return the present cutoffs and
-        /// the digests of the slots' values. Since version 11 of the protocol between nodes.
+        /// the digests of the slots' values.
         #[prost(message, tag = "10")]
         Seal(super::Ballot),
-        /// Raise the access counts of these values. Since version 16 of the protocol between nodes.
+        /// Raise the access counts of these values.
         #[prost(message, tag = "11")]
         Popular(super::AccessCounts),
     }
@@ -1787,10 +1770,10 @@ pub struct SurveyResponse {
     /// For a seal: the timestamp of each slot's cutoff, or 0.
     #[prost(fixed64, repeated, tag = "10")]
     pub cutoffs: ::prost::alloc::vec::Vec<u64>,
-    /// Those of `keys` that have an intent. Since version 13 of the protocol between nodes.
+    /// Those of `keys` that have an intent.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub keys_with_intents: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    /// For a request without a subject. Since version 16.
+    /// For a request without a subject.
     #[prost(message, repeated, tag = "12")]
     pub flushed: ::prost::alloc::vec::Vec<Flushed>,
     /// For popular values: the indexes of those of which the receiver has only a ghost, and only a mark.
@@ -1895,7 +1878,7 @@ pub mod notice {
         pub channel: ::core::option::Option<super::Topic>,
         #[prost(bytes = "bytes", tag = "2")]
         pub message: ::prost::bytes::Bytes,
-        /// For a keyspace event, the hash of its key and the revision that it reports. Since version 20.
+        /// For a keyspace event, the hash of its key and the revision that it reports.
         #[prost(fixed64, tag = "3")]
         pub key_hash: u64,
         #[prost(message, optional, tag = "4")]
@@ -1955,11 +1938,9 @@ pub mod notice {
         Changed(Changed),
         #[prost(message, tag = "12")]
         Flushed(super::Flushed),
-        /// Since version 14 of the protocol between nodes.
         #[prost(message, tag = "13")]
         Events(EventSetting),
-        /// Asks the receiver for `barrier_passed` with this number, after the events of the writes that it has begun. Since
-        /// version 20.
+        /// Asks the receiver for `barrier_passed` with this number, after the events of the writes that it has begun.
         #[prost(uint64, tag = "14")]
         Barrier(u64),
         #[prost(uint64, tag = "15")]
@@ -2052,10 +2033,10 @@ pub struct DrainRequest {
 pub struct DrainResponse {}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportRequest {
-    /// Requests the receiver's history from this time on. Since version 9 of the protocol between nodes.
+    /// Requests the receiver's history from this time on.
     #[prost(uint64, optional, tag = "1")]
     pub history_from_millis: ::core::option::Option<u64>,
-    /// Requests the receiver's usage. Since version 20.
+    /// Requests the receiver's usage.
     #[prost(bool, tag = "2")]
     pub usage: bool,
     /// The boot id that the receiver must have. Since version 21, and 0 before.
@@ -2360,7 +2341,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "CompareSlots"));
             self.inner.unary(req, path, codec).await
         }
-        /// Queries many slots of one owner at once. Since version 4 of the protocol between nodes.
+        /// Queries many slots of one owner at once.
         pub async fn survey(
             &mut self,
             request: impl tonic::IntoRequest<super::SurveyRequest>,
@@ -2382,7 +2363,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Survey"));
             self.inner.unary(req, path, codec).await
         }
-        /// Returns a part of a large value. Since version 12 of the protocol between nodes.
+        /// Returns a part of a large value.
         pub async fn fetch(
             &mut self,
             request: impl tonic::IntoRequest<super::FetchRequest>,
@@ -2429,8 +2410,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Deliver"));
             self.inner.unary(req, path, codec).await
         }
-        /// Delivers published messages, subscriptions, watches and reports of changed keys. Since version 7 of the protocol
-        /// between nodes.
+        /// Delivers published messages, subscriptions, watches and reports of changed keys.
         pub async fn notify(
             &mut self,
             request: impl tonic::IntoRequest<super::NotifyRequest>,
@@ -2474,7 +2454,7 @@ pub mod peer_client {
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Report"));
             self.inner.unary(req, path, codec).await
         }
-        /// Starts a graceful shutdown of the receiver, for the console. Since version 9 of the protocol between nodes.
+        /// Starts a graceful shutdown of the receiver, for the console.
         pub async fn drain(
             &mut self,
             request: impl tonic::IntoRequest<super::DrainRequest>,
@@ -2583,12 +2563,12 @@ pub mod peer_server {
             tonic::Response<super::CompareSlotsResponse>,
             tonic::Status,
         >;
-        /// Queries many slots of one owner at once. Since version 4 of the protocol between nodes.
+        /// Queries many slots of one owner at once.
         async fn survey(
             &self,
             request: tonic::Request<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status>;
-        /// Returns a part of a large value. Since version 12 of the protocol between nodes.
+        /// Returns a part of a large value.
         async fn fetch(
             &self,
             request: tonic::Request<super::FetchRequest>,
@@ -2598,8 +2578,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::DeliverRequest>,
         ) -> std::result::Result<tonic::Response<super::DeliverResponse>, tonic::Status>;
-        /// Delivers published messages, subscriptions, watches and reports of changed keys. Since version 7 of the protocol
-        /// between nodes.
+        /// Delivers published messages, subscriptions, watches and reports of changed keys.
         async fn notify(
             &self,
             request: tonic::Request<super::NotifyRequest>,
@@ -2609,7 +2588,7 @@ pub mod peer_server {
             &self,
             request: tonic::Request<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status>;
-        /// Starts a graceful shutdown of the receiver, for the console. Since version 9 of the protocol between nodes.
+        /// Starts a graceful shutdown of the receiver, for the console.
         async fn drain(
             &self,
             request: tonic::Request<super::DrainRequest>,

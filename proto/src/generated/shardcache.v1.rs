@@ -1249,7 +1249,7 @@ pub struct ConfigChange {
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetLogLevelRequest {
-    /// off, error, warn, info, debug or trace, or directives such as info,shard_cache::handoff=debug.
+    /// off, error, warn, info, debug or trace, or directives such as info,shard_cache::hints=debug.
     #[prost(string, tag = "1")]
     pub level: ::prost::alloc::string::String,
 }

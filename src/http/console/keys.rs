@@ -275,9 +275,7 @@ pub(super) async fn list(
         let mut details = Vec::new();
         for names in page.keys.chunks(CONCURRENT_READS) {
             let keys = names.iter().map(|it| Key::new(database.stored(it.clone())));
-            let reads = Vec::from_iter(
-                keys.map(|key| execute(guard, key, summary::command(&guard.coordinator))),
-            );
+            let reads = Vec::from_iter(keys.map(|key| execute(guard, key, summary::command())));
             details.extend(
                 try_join_all(reads)
                     .await?

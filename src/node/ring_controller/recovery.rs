@@ -325,15 +325,10 @@ impl RingController {
             return;
         };
         let roster = waiting.recovery.roster();
-        let ring =
-            match crate::protocol::Feature::ReplicaSets.is_supported_by_all(&self.view.borrow()) {
-                true => roster.state.encode(),
-                false => roster.state.encode_without_sets(),
-            };
         self.state_exchange
             .own_recovery
             .store(Some(Arc::new(peer::Recovery {
-                ring: ring.into(),
+                ring: roster.state.encode().into(),
                 admitted_millis: roster.admitted_millis,
                 log_end: shared.log_end.or(Some(waiting.loaded.served_end)),
                 ..shared

@@ -12,7 +12,6 @@ use shard_cache_membership::{
 
 use crate::{
     clock::Monotonic,
-    protocol::Feature,
     ring::{RingMember, roster::ADOPT_INTERVAL},
 };
 
@@ -41,7 +40,7 @@ impl Unconfirmed {
     }
 
     /// The view without the records by which the roster would admit an unconfirmed boot id. Calls `push_pull` for these
-    /// members, at most once per [`ADOPT_INTERVAL`]. Members of older releases are exempt, because they cannot confirm.
+    /// members, at most once per [`ADOPT_INTERVAL`].
     pub(super) fn filter(
         &mut self,
         view: &Arc<View>,
@@ -58,7 +57,6 @@ impl Unconfirmed {
         for (index, seen) in view.members.iter().enumerate() {
             if self.boots.contains_key(&seen.node_id)
                 && seen.liveness.is_present()
-                && seen.protocol_max >= Feature::Restarts as u8
                 && (seen.record.as_ref()).is_some_and(|it| it.phase == Phase::Active)
             {
                 Arc::make_mut(&mut filtered).members[index].record = None;

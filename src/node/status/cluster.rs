@@ -13,7 +13,6 @@ use crate::{
     frontend::ClusterQueries as _,
     history::{next_steps, notes},
     node::owners,
-    protocol::Feature,
 };
 
 /// Timeout for the reports of all members, so that the client gets the response within a second.
@@ -72,9 +71,8 @@ impl NodeStatus {
             let status = node_status(message, Ok(self.report()));
             return Box::pin(std::future::ready((status, history)));
         }
-        let has_history = member.protocol_max >= Feature::Console as u8;
         let request = ReportRequest {
-            history_from_millis: history_from_millis.filter(|_| has_history),
+            history_from_millis,
             usage: false,
             receiver: member.boot_id.0,
         };

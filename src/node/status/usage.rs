@@ -8,10 +8,7 @@ use shard_cache_membership::view::{Liveness, Member};
 use shard_cache_proto::{cluster::UsageResponse, peer::ReportRequest};
 
 use super::NodeStatus;
-use crate::{
-    protocol::Feature,
-    usage::{memory, merge::merge},
-};
+use crate::usage::{memory, merge::merge};
 
 /// Timeout for the report of a member.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -43,8 +40,6 @@ impl NodeStatus {
             return Ok(self.own_usage().await);
         } else if member.liveness == Liveness::Down {
             return Err("it is down".to_owned());
-        } else if member.protocol_max < Feature::Barriers as u8 {
-            return Err("its release does not report usage".to_owned());
         }
         let request = ReportRequest {
             usage: true,

@@ -217,7 +217,6 @@ impl BatchKind {
     #[inline]
     pub(super) fn of(step: &Step, route: &Route, arrived: Monotonic) -> Option<Self> {
         let guard = &route.guard;
-        let may_update = || guard.may_batch(arrived) && guard.coordinator.supports_proposals();
         match step {
             Step::Plain(_, command @ (Command::Get | Command::Exists), _) => {
                 Some(Self::Read(command.op()))
@@ -227,8 +226,10 @@ impl BatchKind {
             {
                 Some(Self::Set)
             }
-            Step::Delete(_) if may_update() => Some(Self::Update),
-            Step::Call(_, call, caller) if call.is_write && !caller.has_events && may_update() => {
+            Step::Delete(_) if guard.may_batch(arrived) => Some(Self::Update),
+            Step::Call(_, call, caller)
+                if call.is_write && !caller.has_events && guard.may_batch(arrived) =>
+            {
                 Some(Self::Update)
             }
             // Another node would send the whole value.

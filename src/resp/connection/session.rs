@@ -255,12 +255,7 @@ impl Session {
                             "ERR MONITOR isn't allowed for DENY BLOCKING client",
                         ))
                     }
-                    ParsedCommand::Block(_) => {
-                        match self.port.guard.notifications.check_supported() {
-                            Ok(()) => parsed.without_blocking(),
-                            Err(refusal) => ParsedCommand::Fault(refusal.into()),
-                        }
-                    }
+                    ParsedCommand::Block(_) => parsed.without_blocking(),
                     parsed => parsed,
                 };
                 queue.commands.push_back((command.clone(), parsed));
@@ -360,9 +355,6 @@ impl Session {
     }
 
     fn block(&mut self, blocking: BlockingCall) -> Result<Step, ApiError> {
-        if let Err(refusal) = self.port.guard.notifications.check_supported() {
-            return Ok(Step::Answer(Fault::from(refusal).into()));
-        }
         let sources = blocking.sources.into_iter();
         let attempts = sources.map(|source| Ok((self.keys(&source.take)?, source)));
         Ok(Step::Block(Box::new(Blocked {

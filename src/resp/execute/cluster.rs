@@ -94,11 +94,8 @@ impl Requests {
                 return pubsub::execute(&self.route.guard, self.trace.as_deref(), command).await;
             }
             Question::SetEvents(flags) => {
-                let set = self.route.guard.notifications.set_event_flags(flags).await;
-                return set.map_or_else(
-                    |refusal| crate::resp::wire::fault::Fault::from(refusal).into(),
-                    |()| OK,
-                );
+                self.route.guard.notifications.set_event_flags(flags).await;
+                return OK;
             }
             Question::FlushScripts => return self.flush_scripts(&self.route.port.scripts).await,
         };

@@ -171,8 +171,8 @@ impl Requests {
     }
 
     /// The detail for the reads of a command with this many keys.
-    fn detail_for(&self, keys: usize) -> Detail {
-        match keys > 1 && self.route.guard.coordinator.supports_transactions() {
+    const fn detail_for(keys: usize) -> Detail {
+        match keys > 1 {
             true => Detail::WithTransactions,
             false => Detail::ResultOnly,
         }
@@ -229,7 +229,7 @@ impl Requests {
     }
 
     async fn count_existing(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
-        let detail = self.detail_for(names.len());
+        let detail = Self::detail_for(names.len());
         let mut snapshot = Snapshot::default();
         for some in names.chunks(CONCURRENT_MAX) {
             for outcome in self
@@ -287,7 +287,7 @@ impl Requests {
 
     /// Like [`Self::get_many`], but reserves no memory for the reply.
     async fn get_unreserved(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
-        let (count, detail) = (names.len(), self.detail_for(names.len()));
+        let (count, detail) = (names.len(), Self::detail_for(names.len()));
         let mut snapshot = Snapshot::default();
         let values = match self
             .read_values(database, &names, (detail, &mut snapshot))

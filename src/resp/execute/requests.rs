@@ -426,11 +426,10 @@ pub(super) fn encoded_reply(done: CommandResult) -> Reply {
 }
 
 pub(in crate::resp) fn checked(command: Command, guard: &RequestGuard) -> Result<Command, Invalid> {
-    // The parser has checked the limit that applies once all members support it.
     if let Command::Set { value, .. } = &command
         && value.size() > guard.limits.smallest_value_limit()
     {
-        let limit = match guard.resp_value_bytes_max() {
+        let limit = match guard.limits.max_resp_value_size {
             Some(max) => (max, MAX_RESP_VALUE_SIZE),
             None => (guard.limits.max_value_size, MAX_VALUE_SIZE),
         };

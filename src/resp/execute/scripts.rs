@@ -345,20 +345,18 @@ impl Requests {
         Ok(())
     }
 
-    /// Caches a script on this node, and returns its digest. If all members run a release that executes Lua scripts,
-    /// also stores its text under an internal key, from which other nodes read it.
+    /// Caches a script on this node, and returns its digest. Also stores its text under an internal key, from which other
+    /// nodes read it.
     pub(in crate::resp) async fn load_script(&self, scripts: &Scripts, text: Bytes) -> Reply {
         let script = match scripts.load(&text) {
             Ok(script) => script,
             Err(fault) => return fault.into(),
         };
-        if self.route.guard.coordinator.supports_functions() {
-            let value = value_of(script.text.clone());
-            let ttl = Ttl::Never;
-            let set = self.ask(key_of_script(&script.digest), Command::Set { value, ttl });
-            if let Err(refusal) = set.await {
-                return refused(&refusal);
-            }
+        let value = value_of(script.text.clone());
+        let ttl = Ttl::Never;
+        let set = self.ask(key_of_script(&script.digest), Command::Set { value, ttl });
+        if let Err(refusal) = set.await {
+            return refused(&refusal);
         }
         Reply::text(&script.digest)
     }

@@ -51,7 +51,6 @@ async fn try_execute(
     command: ChannelCommand,
 ) -> Result<Reply, Fault> {
     let notifications = &guard.notifications;
-    notifications.check_supported()?;
     let check = |channel: &Topic| Fault::check_name(&channel.name, guard.limits.max_key_size);
     Ok(match command {
         ChannelCommand::Publish(channel, message) => {

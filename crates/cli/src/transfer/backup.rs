@@ -135,15 +135,11 @@ pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
             Writer::new(file, arguments.target.map(Target::dialect)).map_err(unwritable)?;
         let save = async {
             let cluster = Cluster::connect(&arguments.query).await?;
-            if !cluster.pin_data().await? {
-                eprintln!(
-                    "warning: the node runs an older release, so the backup cannot detect a flush or a lost slot"
-                );
-            }
+            cluster.pin_data().await?;
             for database in 0..DATABASES {
                 save_database(&cluster, database, &mut writer, &tally).await?;
             }
-            cluster.pin_data().await.map(drop)
+            cluster.pin_data().await
         };
         let saved: Result<(), Failure> = tokio::select! {
             biased;

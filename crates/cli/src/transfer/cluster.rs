@@ -161,17 +161,15 @@ impl Cluster {
     }
 
     /// The first call notes which data the cluster has. Later calls and new connections fail if it has been flushed, has lost
-    /// slots or has restarted empty since. Returns `false` if the node runs an older release, which cannot tell.
-    pub(super) async fn pin_data(&self) -> Result<bool, Failure> {
+    /// slots or has restarted empty since.
+    pub(super) async fn pin_data(&self) -> Result<(), Failure> {
         let pin = |_, reply| match reply {
-            Reply::Error(error) if !error.starts_with("ERR unknown command") => {
-                Err(refusal(&error))
-            }
+            Reply::Error(error) => Err(refusal(&error)),
             reply if *self.data_id.get_or_init(|| reply.clone()) == reply => Ok(()),
             _ => Err(Failure::failed(DATA_LOST)),
         };
         self.execute(0, &[command(&["DATAID"])], pin).await?;
-        Ok(matches!(self.data_id.get(), Some(Reply::Text(_))))
+        Ok(())
     }
 
     /// Checks that a new connection leads to the pinned data. After the inner error, another node may.

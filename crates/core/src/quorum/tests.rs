@@ -213,7 +213,12 @@ fn the_last_answer_decides_whether_a_write_to_owners_without_room_may_be_applied
 fn a_write_back_accepts_newer_versions() {
     let (version, vote) = (version(9), FULL);
     let replies = [(0, WriteReply::Newer { version, vote }), (1, stored(FULL))];
-    let satisfied = write_tally(TWO_OF_THREE, OnNewer::Satisfied, &replies).outcome();
+    let satisfied = write_tally(
+        TWO_OF_THREE,
+        OnNewer::Confirm(crate::store::Origin::ValidRead),
+        &replies,
+    )
+    .outcome();
     assert_eq!(satisfied, WriteOutcome::Acknowledged);
     let restamped = write_tally(TWO_OF_THREE, OnNewer::Restamp, &replies).outcome();
     assert_eq!(restamped, WriteOutcome::Superseded { by: version });

@@ -36,11 +36,6 @@ pub enum OnNewer {
     Restamp,
     /// Like `Restamp`, for a proposal to the only owner. That owner stores it only if it can acknowledge it.
     RestampUnstored,
-    /// The owner counts as if it had stored the record.
-    ///
-    /// Used for a *write-back*, in which a read copies the newest record that it found to the owners. It only requires
-    /// that owners hold this version *or a newer one*.
-    Satisfied,
     /// Used for an atomic update, which must compute its value again before a retry.
     ///
     /// If another owner has stored the record, a retry could apply the change twice. The outcome is therefore
@@ -59,7 +54,6 @@ impl OnNewer {
     pub const fn origin(self) -> Origin {
         match self {
             Self::Restamp => Origin::Client,
-            Self::Satisfied => Origin::Read,
             Self::Final | Self::Abort => Origin::Update,
             Self::Propose | Self::RestampUnstored => Origin::Proposal,
             Self::Confirm(origin) => origin,
@@ -68,7 +62,7 @@ impl OnNewer {
 
     /// Whether an owner with a newer version counts towards the quorum.
     const fn counts(self) -> bool {
-        matches!(self, Self::Satisfied | Self::Confirm(_))
+        matches!(self, Self::Confirm(_))
     }
 
     /// Whether the coordinator can safely continue without the answer of a late owner.
@@ -239,7 +233,7 @@ impl WriteTally {
         if let Some(by) = self.newest_refusal() {
             let is_over = match self.on_newer {
                 OnNewer::Restamp | OnNewer::RestampUnstored => true,
-                OnNewer::Satisfied | OnNewer::Propose | OnNewer::Confirm(_) | OnNewer::Abort => {
+                OnNewer::Propose | OnNewer::Confirm(_) | OnNewer::Abort => {
                     stored + open < self.requirement.required
                 }
                 OnNewer::Final if stored == 0 && open > 0 => return WriteOutcome::Open,

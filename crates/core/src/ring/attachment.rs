@@ -5,18 +5,14 @@
 //! | none | The node has no ring. |
 //! | [`RECOVERING`] | The node has not decided yet whether it continues the ring in its data directory. |
 //! | 16 | The bootstrap of its ring. |
-//! | more | The bootstrap or 16 zeros, a byte of flags, and the name of its replica set. Since protocol 19. |
-//!
-//! Earlier releases treat a member with the last form as one without a ring. A node therefore withdraws the name while
-//! such a release is a member.
+//! | more | The bootstrap or 16 zeros, a byte of flags, and the name of its replica set. |
 
 use super::Bootstrap;
 
 /// Maximum length of the name of a replica set, in bytes.
 pub const REPLICA_SET_BYTES_MAX: usize = 40;
 
-/// What a node announces while it loads its data directory, or waits for the other members of its ring. Older releases
-/// treat it as a node without a ring.
+/// What a node announces while it loads its data directory, or waits for the other members of its ring.
 pub const RECOVERING: &[u8] = &[1];
 
 const STOPPING: u8 = 1;
@@ -91,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn without_a_set_the_bytes_are_those_of_earlier_releases() {
+    fn without_a_set_the_bytes_are_only_the_bootstrap() {
         let encode = |bootstrap| {
             Attachment {
                 bootstrap,

@@ -82,9 +82,8 @@ pub struct SlotTable {
     own: RingMember,
     quorums: Quorums,
     ring: Option<Arc<Ring>>,
-    /// The members that are online. `None` if one of them does not support gradual moves, which change the owners of a
-    /// slot in several steps (see `moves.rs`).
-    present: Option<BTreeSet<RingMember>>,
+    /// The members that are alive or suspect. Empty until the node has set them.
+    present: BTreeSet<RingMember>,
     cells: Vec<Cell>,
     /// Slots that may have to move to another configuration.
     dirty: SlotSet,
@@ -112,8 +111,6 @@ pub struct SlotTable {
     unsaved: SlotSet,
     /// The boot ids whose successor this node is.
     former_boots: Vec<BootId>,
-    /// Whether all present members support successors.
-    supports_successors: bool,
     /// This node is shutting down, and waits until other nodes have copied its slots.
     is_leaving: bool,
     /// Number of rounds so far. In each round, this node asks its peers about some of the slots that are not settled.
@@ -154,7 +151,7 @@ impl SlotTable {
             own,
             quorums,
             ring: None,
-            present: None,
+            present: BTreeSet::new(),
             cells: vec![Cell::default(); usize::from(slots)],
             dirty: SlotSet::new(),
             unchecked: SlotSet::new(),
@@ -168,7 +165,6 @@ impl SlotTable {
             stale: SlotSet::all(slots),
             unsaved: SlotSet::new(),
             former_boots: Vec::new(),
-            supports_successors: false,
             is_leaving: false,
             round: 0,
             changes: 0,
@@ -179,7 +175,7 @@ impl SlotTable {
     pub fn start_over(&mut self, own: RingMember) {
         *self = Self {
             forgotten: std::mem::take(&mut self.forgotten),
-            present: self.present.take(),
+            present: std::mem::take(&mut self.present),
             changes: self.changes + 1,
             ..Self::new(self.partitioner, own, self.quorums)
         };
@@ -436,7 +432,7 @@ impl SlotTable {
         let evidence = LossEvidence {
             replies_needed: ring.members().len(),
             has_ended: &|member| self.has_ended(state, member),
-            former_boots: self.announced_former_boots(),
+            former_boots: &self.former_boots,
         };
         let mut declared = state.clone();
         let after = declared.declare_lost(self.own, self.quorums, &evidence)?;
@@ -522,10 +518,8 @@ impl SlotTable {
         // If the full owners form a cover, the slot tolerates as many lost owners as a settled one, and no longer needs
         // this node's copy.
         let is_covered = || cell.full.len() >= self.quorums.cover(owners.len());
-        let is_present = |owner: &RingMember| {
-            let present = self.present.as_ref();
-            present.is_none_or(|present| present.contains(owner))
-        };
+        let is_present =
+            |owner: &RingMember| self.present.is_empty() || self.present.contains(owner);
         let may_copy = |owner: &RingMember| !cell.full.contains(owner) && is_present(owner);
         let is_needed = || cell.full.is_empty() || owners.iter().any(may_copy);
         self.unsettled.contains(slot) && !is_covered() && is_needed()

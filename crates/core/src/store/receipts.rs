@@ -25,7 +25,7 @@ pub type Sender<'a> = (Origin, Option<&'a Arc<ReceiptList>>);
 const fn source_of((origin, list): Sender<'_>) -> Source<'_> {
     match origin {
         Origin::Client | Origin::Proposal | Origin::Valid => Source::Client,
-        Origin::Read | Origin::ValidRead => Source::WriteBack(list),
+        Origin::ValidRead => Source::WriteBack(list),
         Origin::Update => Source::Update(list),
     }
 }

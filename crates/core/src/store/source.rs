@@ -25,10 +25,7 @@ pub enum Origin {
     Proposal,
     /// A Set or Delete whose version is *valid*: a read quorum had only lower versions after the write began.
     Valid,
-    /// The write-back of the newest version that a read has found, while a member lacks receipts. An owner in another
-    /// configuration stores it too.
-    Read,
-    /// A write-back that owners confirm like a valid write.
+    /// The write-back of the newest version that a read has found. Owners confirm it like a valid write.
     ValidRead,
     /// The accept round of an atomic update.
     Update,

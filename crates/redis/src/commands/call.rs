@@ -75,15 +75,13 @@ impl Call {
         Self::on_key_at(command, 1, apply)
     }
 
-    /// A command that only adds or replaces elements of the collection at its first argument. `check` may reject it.
+    /// A command that only adds or replaces elements of the collection at its first argument.
     pub(crate) fn adding<T: Collection>(
         command: &Arguments,
-        check: fn(&Entry) -> Result<(), Fault>,
         add: impl Fn(&mut T) -> Reply + Send + Sync + 'static,
     ) -> Self {
         let growth_bytes = growth_bytes(command);
-        let apply =
-            move |entry: &mut Entry| check(entry).and_then(|()| entry.add_to(growth_bytes, &add));
+        let apply = move |entry: &mut Entry| entry.add_to(growth_bytes, &add);
         Self {
             only_adds: true,
             ..Self::on_key(command, apply)
@@ -549,9 +547,10 @@ impl Caller {
             seed: self.seed,
             script_timeout_millis: self.script_timeout_millis,
             value_bytes_max: self.value_bytes_max,
-            has_streams: self.has_streams,
+            // Without these two flags, release 1.0.0 rejects streams, expiring fields and elements above 8 MiB.
+            has_streams: true,
+            has_large_elements: true,
             has_events: self.has_events,
-            has_large_elements: self.has_large_elements,
             ..peer::Function::default()
         }
     }
@@ -564,10 +563,6 @@ impl Caller {
                 Protocol::Resp2
             },
             system_offset: function.system_offset,
-            // Every release that supports functions also supports lists, sets and sorted sets.
-            has_collections: true,
-            has_streams: function.has_streams,
-            has_large_elements: function.has_large_elements,
             has_events: function.has_events,
             seed: function.seed,
             script_timeout_millis: function.script_timeout_millis,

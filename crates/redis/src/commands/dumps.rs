@@ -54,7 +54,7 @@ fn settings(entry: &Entry) -> Settings {
         now_millis: context.now_millis,
         system_offset: context.caller.system_offset,
         bytes_max: context.limit().bytes(),
-        element_bytes_max: context.caller.element_bytes_max(),
+        element_bytes_max: crate::collections::ELEMENT_BYTES_MAX,
     }
 }
 

@@ -6,8 +6,8 @@ use bytes::Bytes;
 
 use crate::{
     collections::{
-        Collection, ELEMENT_BYTES_MAX, Hash, Kind, LARGE_ELEMENT_BYTES_MAX, List, Malformed, Set,
-        SortedSet, Stream, flatten, has_expiring_fields, kind_of,
+        Collection, ELEMENT_BYTES_MAX, Hash, Kind, List, Malformed, Set, SortedSet, Stream,
+        flatten, has_expiring_fields, kind_of,
     },
     event::Event,
     store::{Form, Value},
@@ -26,12 +26,6 @@ pub struct Caller {
     /// System time minus hybrid time at the node of the client, in milliseconds. *Hybrid time* is the time of the
     /// hybrid logical clock, in which expiries are stored.
     pub system_offset: i64,
-    /// Whether all members of the cluster run a release that supports lists, sets and sorted sets.
-    pub has_collections: bool,
-    /// Whether all members run a release that supports streams and expiring fields.
-    pub has_streams: bool,
-    /// Whether all members run a release that can fetch elements above 8 MiB.
-    pub has_large_elements: bool,
     /// Whether commands note their keyspace events.
     pub has_events: bool,
     /// Seed for commands that choose random elements of a collection, such as HRANDFIELD.
@@ -42,25 +36,13 @@ pub struct Caller {
     pub value_bytes_max: u32,
 }
 
-impl Caller {
-    /// The limit for an element, besides that for its collection, in bytes.
-    pub const fn element_bytes_max(&self) -> usize {
-        if self.has_large_elements {
-            LARGE_ELEMENT_BYTES_MAX
-        } else {
-            ELEMENT_BYTES_MAX
-        }
-    }
-}
+impl Caller {}
 
 #[cfg(test)]
 impl Caller {
     pub(crate) const FOR_TESTS: Self = Self {
         protocol: Protocol::Resp2,
         system_offset: 0,
-        has_collections: true,
-        has_streams: true,
-        has_large_elements: true,
         has_events: false,
         seed: 1,
         script_timeout_millis: 100,
@@ -323,18 +305,9 @@ impl Entry {
 
     /// Stores a stream if it has changed.
     pub(crate) fn put_stream(&mut self, stream: Stream) -> Result<(), Fault> {
-        self.check_streams()?;
         match stream.largest_change().is_some() || !self.exists() {
             true => self.put_elements(stream),
             false => Ok(()),
-        }
-    }
-
-    pub(crate) const fn check_streams(&self) -> Result<(), Fault> {
-        if self.context.caller.has_streams {
-            Ok(())
-        } else {
-            Err(Fault::NoStreams)
         }
     }
 
@@ -384,29 +357,17 @@ impl Entry {
         self.put_collection(hash)
     }
 
-    /// As [`Entry::put_hash`]. Fails while a member of the cluster runs a release without lists, sets and sorted sets.
-    /// So do `put_set` and `put_sorted_set`.
+    /// As [`Entry::put_hash`].
     pub(crate) fn put_list(&mut self, list: List) -> Result<(), Fault> {
-        self.check_collections()?;
         self.put_collection(list)
     }
 
     pub(crate) fn put_set(&mut self, set: Set) -> Result<(), Fault> {
-        self.check_collections()?;
         self.put_collection(set)
     }
 
     pub(crate) fn put_sorted_set(&mut self, set: SortedSet) -> Result<(), Fault> {
-        self.check_collections()?;
         self.put_collection(set)
-    }
-
-    pub(crate) const fn check_collections(&self) -> Result<(), Fault> {
-        if self.context.caller.has_collections {
-            Ok(())
-        } else {
-            Err(Fault::OldMember)
-        }
     }
 
     fn put_collection(&mut self, collection: impl Collection) -> Result<(), Fault> {
@@ -418,7 +379,7 @@ impl Entry {
     }
 
     fn put_elements(&mut self, collection: impl Collection) -> Result<(), Fault> {
-        let max = self.context.caller.element_bytes_max();
+        let max = ELEMENT_BYTES_MAX;
         if let Some(size) = collection.largest_change().filter(|it| *it > max) {
             return Err(Fault::LargeElement { size, max });
         }
@@ -504,12 +465,8 @@ impl Entry {
 
     /// As [`Entry::set_value`], for a value of any type.
     pub(crate) fn put_restored(&mut self, value: Value, life: Life) -> Result<(), Fault> {
-        match kind_of(&value) {
-            None => self.check_size(value.size())?,
-            Some(kind) if kind == Kind::Stream || has_expiring_fields(&value) => {
-                self.check_streams()?
-            }
-            Some(_) => self.check_collections()?,
+        if kind_of(&value).is_none() {
+            self.check_size(value.size())?;
         }
         if self.check_size(value.size()).is_err() {
             return Err(Fault::LargeCollection(self.context.limit()));

@@ -6,7 +6,6 @@ mod search;
 use self::{earth::Point, search::Form};
 use super::{
     call::Call,
-    entry::Entry,
     members::on_key,
     row::{Group, ParseResult, read, write},
 };
@@ -122,7 +121,7 @@ fn add(command: &Arguments) -> ParseResult {
         });
         Reply::count(counted.count())
     };
-    Ok(Call::adding(command, Entry::check_collections, add).into())
+    Ok(Call::adding(command, add).into())
 }
 
 /// `GEOPOS | GEOHASH key [member...]`

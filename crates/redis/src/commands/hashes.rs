@@ -145,7 +145,7 @@ fn set(command: &Arguments, name: &'static str, reply: Option<Reply>) -> ParseRe
             .count();
         reply.clone().unwrap_or(Reply::count(added))
     };
-    Ok(Call::adding(command, |_| Ok(()), add).into())
+    Ok(Call::adding(command, add).into())
 }
 
 fn delete(command: &Arguments) -> ParseResult {

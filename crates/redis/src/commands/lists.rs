@@ -129,7 +129,7 @@ fn push(command: &Arguments, end: End, must_exist: bool) -> ParseResult {
         }
         Reply::count(list.len())
     };
-    Ok(Call::adding(command, Entry::check_collections, add).into())
+    Ok(Call::adding(command, add).into())
 }
 
 /// `LPOP key [count]`. With a count, the reply is an array.

@@ -103,7 +103,7 @@ fn remove_all(set: &mut Set, members: &[Bytes]) -> usize {
 fn add(command: &Arguments) -> ParseResult {
     let members = command.bytes_from(2);
     let add = move |set: &mut Set| Reply::count(insert_all(set, &members));
-    Ok(Call::adding(command, Entry::check_collections, add).into())
+    Ok(Call::adding(command, add).into())
 }
 
 fn remove(command: &Arguments) -> ParseResult {

@@ -6,10 +6,7 @@ use super::{
     parser::{Arguments, Rejection},
     reply::Reply,
 };
-use crate::{
-    security::Denied,
-    subscription::{Refusal, TooManyPrefixes},
-};
+use crate::{security::Denied, subscription::TooManyPrefixes};
 
 /// Maximum number of bytes of an unknown command that the error message repeats.
 const REPEATED_BYTES_MAX: usize = 128;
@@ -53,14 +50,6 @@ pub enum Fault {
     /// The value has the type that the command expects, but cannot be decoded.
     #[error("{MALFORMED_COLLECTION}: delete or replace the key")]
     MalformedCollection,
-    #[error(
-        "ERR shard-cache: a member of the cluster runs a release without lists, sets and sorted sets: upgrade it first"
-    )]
-    OldMember,
-    #[error(
-        "ERR shard-cache: a member of the cluster runs a release without streams, expiring fields and keyspace notifications: upgrade it first"
-    )]
-    NoStreams,
     #[error("ERR string exceeds maximum allowed size: {0}")]
     TooLarge(ValueLimit),
     #[error("ERR collection exceeds maximum allowed size: {0}")]
@@ -72,8 +61,6 @@ pub enum Fault {
         "ERR message exceeds maximum allowed size: it has {size} bytes, and the limit is 8 MiB"
     )]
     LargeMessage { size: usize },
-    #[error("ERR shard-cache: {0}")]
-    Notifications(#[from] Refusal),
     #[error(
         "ERR shard-cache: a channel or prefix has {size} bytes: at most {max} are allowed (server.cache.max_key_size)"
     )]

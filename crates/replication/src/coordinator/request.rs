@@ -295,11 +295,6 @@ pub enum Unavailable {
     /// The node's clock is wrong, so its versions and expiries would be wrong too.
     #[error("clock: {0}")]
     Clock(ClockOff),
-    /// A member of the cluster runs a release that does not support the request.
-    #[error(
-        "old_member: a member of the cluster runs a release that does not support scans and flushes"
-    )]
-    OldMember,
     /// An owner has no room for the value and may not evict, and no owner has stored the value.
     #[error("{}", NotUpdated::OutOfMemory)]
     OutOfMemory,
@@ -318,7 +313,6 @@ impl Unavailable {
             Self::Joining => "joining",
             Self::Draining => "draining",
             Self::Clock(_) => "clock",
-            Self::OldMember => "old_member",
             Self::OutOfMemory => NotUpdated::OutOfMemory.reason(),
             Self::Update(not_updated) => not_updated.reason(),
         }

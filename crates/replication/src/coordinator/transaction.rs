@@ -192,8 +192,6 @@ pub struct Transaction<'a> {
     coordinator: &'a Coordinator,
     options: TransactionOptions,
     lease: Lease,
-    /// Whether all members support locks. The intents then have the predecessors of their ballots as versions.
-    has_locks: bool,
     /// If the transaction is sampled, the spans of the present step and of the attempt.
     step: Option<Box<Span>>,
     span: Option<Box<Span>>,
@@ -206,8 +204,7 @@ pub struct Transaction<'a> {
 }
 
 impl Coordinator {
-    /// Begins an attempt. Unless all members [support transactions](Self::supports_transactions), it may only read without
-    /// leases.
+    /// Begins an attempt.
     #[must_use]
     pub fn begin_transaction(
         &self,
@@ -227,7 +224,6 @@ impl Coordinator {
                 is_released: false,
                 locks: false,
             },
-            has_locks: self.supports_proposals(),
             step: None,
             span: trace
                 .filter(|it| it.admit_part())

@@ -95,7 +95,7 @@ fn start(record: Record, response: peer::FetchResponse, page_bytes: usize) -> pe
     match tree.filter(|tree| tree.bytes() > page_bytes) {
         Some(tree) => peer::FetchResponse {
             kind: tree.kind() as u32,
-            // Older releases expect two sequences.
+            // Only an intent uses the last sequence.
             lengths: (tree.sequences().iter().map(|it| it.len() as u64))
                 .take(INTENT_SEQUENCE + usize::from(tree.is_intent()))
                 .collect(),

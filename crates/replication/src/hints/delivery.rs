@@ -40,7 +40,7 @@ use crate::{
         RetryReason,
         traces::{self, KeyValue, Span},
     },
-    transport::{CallError, HintBatch, LinkState, records, wire},
+    transport::{CallError, HintBatch, LinkState, records},
 };
 
 /// Maximum size of the keys and values in one batch.
@@ -349,19 +349,9 @@ impl HintDelivery {
         root: u64,
         repair: SlotSet,
     ) -> Result<BTreeSet<usize>, CallError> {
-        let flatten = |(key, record): &(Key, Record)| {
-            (
-                key.clone(),
-                wire::flattened(record).unwrap_or_else(|| record.clone()),
-            )
-        };
-        let records = match self.context.replica.staging().is_supported() {
-            true => records::encode(batch),
-            false => records::encode(&Vec::from_iter(batch.iter().map(flatten))),
-        };
         let delivery = HintBatch {
             root,
-            records,
+            records: records::encode(batch),
             repair,
         };
         let refused = self.context.transport.deliver(target, delivery).await?;

@@ -30,13 +30,12 @@ impl Keyspace {
     /// values, and a read quorum of the owners answers. Otherwise an estimate.
     ///
     /// # Errors
-    /// [`RequestError`] if a member runs a release that cannot count keys, or if no owner of any slot answers.
+    /// [`RequestError`] if no owner of any slot answers.
     pub async fn count(
         &self,
         database: Database,
         deadline: Monotonic,
     ) -> Result<u64, RequestError> {
-        self.check_members()?;
         let count = self.count_at(0, database, deadline).await?;
         if count > NAMES_MAX {
             // An owner that has missed a flush still counts the flushed keys, so a second owner of each slot is asked

@@ -68,7 +68,6 @@ impl Keyspace {
     /// # Errors
     /// [`RequestError::Unavailable`] if a slot has no quorum.
     pub async fn data_id(&self, deadline: Monotonic) -> Result<u64, RequestError> {
-        self.check_members()?;
         let coverage = self
             .query_all_slots(&SurveyKind::Clock, Quorum::Read, deadline)
             .await?;
@@ -79,7 +78,6 @@ impl Keyspace {
     }
 
     async fn remove_all(&self, scope: Scope, deadline: Monotonic) -> Result<(), RequestError> {
-        self.check_members()?;
         self.coordinator.check_logs_of_all_slots()?;
         self.query_all_slots(&SurveyKind::Clock, Quorum::Read, deadline)
             .await?;

@@ -29,7 +29,6 @@ use crate::{
     clock::Monotonic,
     coordinator::{RequestError, Unavailable},
     key::{Database, Key, Slot},
-    protocol::Feature,
     store::{KeyPage, KeysWanted, Store},
     survey::SurveyKind,
     telemetry::Op,
@@ -60,7 +59,6 @@ impl Keyspace {
     }
 
     async fn page(&self, request: ScanRequest, began: Monotonic) -> Result<ScanPage, RequestError> {
-        self.check_members()?;
         let clock = &self.context.clock;
         let soon = (began + SEARCH_TIME).min(request.deadline);
         let keys_max = request.keys_max.max(1);
@@ -82,7 +80,7 @@ impl Keyspace {
             };
             let found = page.keys.len() + part.keys.len();
             let is_enough = found * 2 >= keys_max || clock.monotonic() >= soon;
-            page.next_cursor = part.next_cursor.map(|next| self.cursor_of(next));
+            page.next_cursor = part.next_cursor.map(cursor::encode);
             let next_begin = page.next_cursor.map(cursor::decode);
             // The search continues until the page's `next_cursor` is past the cursor of the request. Otherwise the
             // client would request the same page forever.
@@ -110,17 +108,6 @@ impl Keyspace {
 
     fn position_of(&self, stored: &Bytes) -> u64 {
         self.context.store.place_of(&Key::new(stored.clone()))
-    }
-
-    /// Converts a position to a cursor for clients. While any member supports only protocol version 4 or older, the
-    /// position is not encoded. The client may send the cursor to that member, which would misread an encoded cursor as
-    /// a position in the first slots and restart the scan there.
-    fn cursor_of(&self, position: u64) -> u64 {
-        if Feature::SmallCursors.is_supported_by_all(&self.context.view.borrow()) {
-            cursor::encode(position)
-        } else {
-            cursor::encode_legacy(position)
-        }
     }
 
     /// Estimates how many slots to query to find `keys` keys, from the number of entries per slot on this node. If this

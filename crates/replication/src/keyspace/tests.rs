@@ -198,22 +198,19 @@ async fn scans_return_every_key_that_a_quorum_has_stored() {
 }
 
 #[tokio::test]
-async fn cursors_fit_into_floats_once_all_members_support_it() {
+async fn cursors_fit_into_floats() {
     let world = TestCluster::new();
     let expected: BTreeSet<String> = (0..200).map(|number| format!("key-{number}")).collect();
     for name in &expected {
         world.set(key(name)).await;
     }
-    // For the first three pages, the members support only protocol version 4, whose cursors may not fit into an `f64`.
-    let (mut keys, mut cursor, mut pages) = (Vec::new(), Some(0), 0);
+    let (mut keys, mut cursor) = (Vec::new(), Some(0));
     while let Some(next) = cursor {
-        world.peers.set_protocol(if pages < 3 { 4 } else { 5 });
         let page = world.keyspace.scan(world.request(next, 10)).await.unwrap();
         keys.extend(page.keys);
         cursor = page.next_cursor;
         let is_exact = cursor.is_none_or(|cursor| cursor < 1 << f64::MANTISSA_DIGITS);
-        assert!(pages < 3 || is_exact, "{cursor:?}");
-        pages += 1;
+        assert!(is_exact, "{cursor:?}");
     }
     assert_eq!(keys.len(), expected.len());
     assert_eq!(names(keys), expected);
@@ -350,14 +347,4 @@ async fn an_update_that_read_before_a_flush_fails_after_it() {
             .update(&key("a"), computed.clone(), 0);
         assert!(matches!(applied, Applied::Newer { .. }), "{applied:?}");
     }
-}
-
-#[tokio::test]
-async fn flushes_are_rejected_while_an_older_member_is_present() {
-    let world = TestCluster::new();
-    world.peers.set_protocol(3);
-    let refused = world.flush().await.unwrap_err();
-    assert_eq!(refused, Unavailable::OldMember.into());
-    world.peers.set_protocol(4);
-    assert_eq!(world.flush().await, Ok(()));
 }

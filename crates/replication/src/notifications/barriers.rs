@@ -171,7 +171,7 @@ impl Notifications {
         );
         barriers.next_barrier += 1;
         let (number, mut awaited) = (barriers.next_barrier, BTreeSet::from([own]));
-        for (node, peer) in state.peers.iter_mut().filter(|_| self.supports_barriers()) {
+        for (node, peer) in &mut state.peers {
             if peer.is_responsive(now, self.barrier_wait()) && !self.is_down(*node) {
                 peer.send(Kind::Barrier(number), OnReceipt::Ignore);
                 awaited.insert(*node);

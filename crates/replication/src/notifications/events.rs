@@ -13,7 +13,7 @@ use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication};
 use tokio::sync::Notify;
 
 use super::{
-    Notifications, Refusal, Topic, TopicKind,
+    Notifications, Topic, TopicKind,
     peer::OnReceipt,
     state::State,
     wire::{encode_revision, encode_topic},
@@ -21,7 +21,6 @@ use super::{
 use crate::{
     event::{Event, EventFlags},
     key::{Database, Key},
-    protocol::Feature,
     store::{End, Revision},
     sync::{Mutex, lock},
     version::Version,
@@ -98,13 +97,7 @@ impl Notifications {
     }
 
     /// Sets the flags on all nodes. The future completes when all responsive peers have them.
-    ///
-    /// # Errors
-    /// [`Refusal::NoEvents`].
-    pub async fn set_event_flags(&self, flags: EventFlags) -> Result<(), Refusal> {
-        if !self.supports_events() {
-            return Err(Refusal::NoEvents);
-        }
+    pub async fn set_event_flags(&self, flags: EventFlags) {
         let now = self
             .context
             .hybrid
@@ -120,15 +113,6 @@ impl Notifications {
             None,
         );
         self.await_receipts(awaited).await;
-        Ok(())
-    }
-
-    fn supports_events(&self) -> bool {
-        Feature::Streams.is_supported_by_offline_members_too(&self.context.view.borrow())
-    }
-
-    pub(super) fn supports_barriers(&self) -> bool {
-        Feature::Barriers.is_supported_by_offline_members_too(&self.context.view.borrow())
     }
 
     /// Whether the expiry of a value can cause a notification.
@@ -139,7 +123,7 @@ impl Notifications {
 
     /// The notice that tells a new session of the setting. `None` while no client has changed it.
     pub(super) fn event_setting(&self, stamp: u64) -> Option<Kind> {
-        (stamp > 0 && self.supports_events()).then(|| {
+        (stamp > 0).then(|| {
             Kind::Events(EventSetting {
                 stamp,
                 flags: self.event_flags().0,
@@ -187,7 +171,7 @@ impl Notifications {
         events: impl IntoIterator<Item = Event>,
     ) {
         let flags = self.event_flags();
-        let revision = revision.filter(|_| flags.includes_writes() && self.supports_barriers());
+        let revision = revision.filter(|_| flags.includes_writes());
         for (channel, message) in events
             .into_iter()
             .flat_map(|event| messages(flags, key, event))

@@ -18,7 +18,7 @@ use shard_cache_proto::peer::{
 use tokio::sync::{Notify, oneshot};
 
 use super::{
-    Notifications, Refusal,
+    EndedSession, Notifications,
     peer::{OnReceipt, Peer, messages_in},
     state::State,
     wire::{self, decode_revision, decode_topic, encode_revision},
@@ -99,15 +99,14 @@ impl Notifications {
         self.context.transport.reach(node) == LinkState::Down
     }
 
-    /// The other members that are not down. Empty unless all of them support notices.
+    /// The other members that are not down.
     fn members(&self) -> Vec<NodeId> {
         let view = Arc::clone(&self.context.view.borrow());
         let others = view
             .present()
             .map(|it| it.node_id)
             .filter(|it| *it != view.own);
-        self.check_supported()
-            .map_or(Vec::new(), |()| others.collect())
+        others.collect()
     }
 
     /// Adds all other members to `state.peers`.
@@ -161,11 +160,16 @@ impl Notifications {
     }
 
     /// Handles the session that a request or response of a peer names.
-    fn see_session(&self, state: &mut State, node: NodeId, seen: Session) -> Result<(), Refusal> {
+    fn see_session(
+        &self,
+        state: &mut State,
+        node: NodeId,
+        seen: Session,
+    ) -> Result<(), EndedSession> {
         let peer = self.peer(state, node);
         let known = peer.theirs.unwrap_or(seen);
         if known.boot == seen.boot && seen.number < known.number {
-            return Err(Refusal::OldSession);
+            return Err(EndedSession);
         }
         peer.theirs = Some(seen);
         if known.boot != seen.boot {
@@ -353,9 +357,8 @@ impl Notifications {
     /// Handles the notices of a peer.
     ///
     /// # Errors
-    /// [`Refusal`]. No notice was handled.
-    pub fn receive(&self, request: NotifyRequest) -> Result<NotifyResponse, Refusal> {
-        self.check_supported()?;
+    /// [`EndedSession`]. No notice was handled.
+    pub fn receive(&self, request: NotifyRequest) -> Result<NotifyResponse, EndedSession> {
         self.expire_before(&request.notices);
         let (node, mut state) = (NodeId(request.sender), self.state());
         self.see_session(&mut state, node, request.session.unwrap_or_default())?;

@@ -73,10 +73,9 @@ impl Notifications {
     /// The owners at which to register a watch. `None` if too few of them can be reached.
     fn registration(&self, state: &State, key: &Key) -> Option<Registration> {
         let (slot, configuration) = self.context.map.snapshot.of_key(key)?;
-        let is_supported = self.check_supported().is_ok();
         let is_reachable = |node: &NodeId| {
             let is_failing = state.peers.get(node).is_some_and(|peer| peer.is_failing);
-            *node == self.context.own || (is_supported && !is_failing && !self.is_down(*node))
+            *node == self.context.own || (!is_failing && !self.is_down(*node))
         };
         let owners = configuration.owners();
         let registration = Registration {
@@ -224,7 +223,7 @@ impl Notifications {
                         .root(slot)
                         .is_some_and(|it| Some(it) != snapshot.root(slot))
                 });
-            state.prefixes.is_flush_due |= has_lost_slots || self.check_supported().is_err();
+            state.prefixes.is_flush_due |= has_lost_slots;
         }
         if state.keys.len() == 0 && state.keys.ended.is_empty() {
             state

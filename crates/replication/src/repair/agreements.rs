@@ -26,8 +26,6 @@ struct State {
     members: BTreeSet<BootId>,
     /// When the last completed comparison of each member with this node began.
     agreed: BTreeMap<BootId, u64>,
-    /// When the last completed comparison of this node with each member began.
-    own: BTreeMap<BootId, u64>,
 }
 
 impl Agreements {
@@ -35,12 +33,7 @@ impl Agreements {
     pub fn set_members(&self, members: impl Iterator<Item = BootId>) {
         let mut state = lock(&self.state);
         state.members = members.collect();
-        let State {
-            members,
-            agreed,
-            own,
-        } = &mut *state;
-        own.retain(|member, _| members.contains(member));
+        let State { members, agreed } = &mut *state;
         agreed.retain(|member, _| members.contains(member));
     }
 
@@ -54,22 +47,6 @@ impl Agreements {
             let last = state.agreed.entry(member).or_default();
             *last = millis.max(*last);
         }
-    }
-
-    /// Records that this node has everything that a member had at the time `millis`.
-    pub fn record_own(&self, member: BootId, millis: u64) {
-        let mut state = lock(&self.state);
-        if state.members.contains(&member) {
-            state.own.insert(member, millis);
-        }
-    }
-
-    /// Like [`Self::oldest_millis`], but this node must also have the records of all other members.
-    pub fn mutual_millis(&self) -> u64 {
-        let agreed = self.oldest_millis();
-        let state = lock(&self.state);
-        let own = |member| state.own.get(member).copied().unwrap_or(0);
-        state.members.iter().map(own).fold(agreed, u64::min)
     }
 
     /// Returns the latest time for which all other members have reported that they have this node's records. 0 if a
@@ -109,17 +86,5 @@ mod tests {
         assert_eq!(agreements.oldest_millis(), 0);
         agreements.record(BootId(3), 900);
         assert_eq!(agreements.oldest_millis(), 700);
-    }
-
-    #[test]
-    fn a_mutual_agreement_needs_comparisons_in_both_directions() {
-        let agreements = Agreements::default();
-        agreements.set_members([BootId(1)].into_iter());
-        agreements.record(BootId(1), 700);
-        assert_eq!(agreements.mutual_millis(), 0);
-        agreements.record_own(BootId(1), 500);
-        assert_eq!(agreements.mutual_millis(), 500);
-        agreements.record_own(BootId(1), 900);
-        assert_eq!(agreements.mutual_millis(), 700);
     }
 }

@@ -14,12 +14,11 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use super::{Agreements, Copier};
+use super::Copier;
 use crate::{
     clock::Monotonic,
     context::NodeContext,
     key::Slot,
-    protocol::Feature,
     ring::{
         RingMember,
         slot::{Configuration, Quorums},
@@ -40,8 +39,6 @@ const ROUND_PAUSE: Duration = Duration::from_secs(1);
 /// version.
 const LAG_MILLIS: u64 = 2_000;
 const URGENT_LAG_MILLIS: u64 = 500;
-/// How far a mark stays behind the last anti-entropy while a member cannot be sealed. It exceeds usual deadlines.
-const UNSEALED_LAG_MILLIS: u64 = 10_000;
 /// The slots of one survey.
 const SURVEYED_SLOTS_MAX: usize = 2048;
 /// After the store has visited this many records to drop tombstones, the task pauses, so that requests can run.
@@ -81,7 +78,6 @@ type Reported = (usize, Stamp);
 /// The task that raises the marks of one node.
 pub struct Marks {
     context: NodeContext,
-    agreements: Agreements,
     quorums: Quorums,
     copier: Copier,
     /// The store's number of evictions at the last check, and until when the node counts as evicting.
@@ -91,15 +87,9 @@ pub struct Marks {
 }
 
 impl Marks {
-    pub const fn new(
-        context: NodeContext,
-        agreements: Agreements,
-        quorums: Quorums,
-        copier: Copier,
-    ) -> Self {
+    pub const fn new(context: NodeContext, quorums: Quorums, copier: Copier) -> Self {
         Self {
             context,
-            agreements,
             quorums,
             copier,
             evictions: (0, Monotonic::ZERO),
@@ -188,21 +178,8 @@ impl Marks {
         }
         self.context.metrics.mark_rounds.inc();
         let may_copy = self.context.clock.monotonic() >= self.next_copy;
-        let can_seal =
-            Feature::Seals.is_supported_by_offline_members_too(&self.context.view.borrow());
         for slots in Vec::from_iter(slots.iter()).chunks(SURVEYED_SLOTS_MAX) {
             let mut candidates = self.candidates(slots);
-            if !can_seal {
-                // Anti-entropy has given all members the same records up to this time.
-                let millis = self
-                    .agreements
-                    .mutual_millis()
-                    .saturating_sub(UNSEALED_LAG_MILLIS);
-                let agreed = Version::new(Stamp::new(millis, 0), 0);
-                let mark = agreed.min(self.version_before(UNSEALED_LAG_MILLIS));
-                self.raise(&candidates, None, |_| Some(mark)).await;
-                continue;
-            }
             let seal = self.next_seal(pressure, &candidates);
             if self.context.clock.monotonic() < self.evictions.1 {
                 self.raise(&candidates, None, |_| Some(seal)).await;

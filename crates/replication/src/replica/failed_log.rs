@@ -18,7 +18,7 @@ impl Replica {
             Kind::Write {
                 key,
                 record,
-                origin: Origin::Read | Origin::ValidRead,
+                origin: Origin::ValidRead,
                 ..
             } => self
                 .confirm_write_back(operation, (key, record.version), now)

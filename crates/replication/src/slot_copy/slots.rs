@@ -145,13 +145,10 @@ impl Slots {
 
     /// Sets the members that are alive or suspect. The table needs them for gradual moves, which change the owners of a
     /// slot in several steps.
-    ///
-    /// Pass `None` if one of the members does not support gradual moves. Slots then move to their new owners in one
-    /// step.
-    pub fn set_present_members(&self, present: Option<BTreeSet<RingMember>>) {
+    pub fn set_present_members(&self, present: BTreeSet<RingMember>) {
         // This method is called after every change of the member view. If the present members are still the same, the
         // tasks that ask peers must not wake up.
-        if !lock(&self.table).are_present_members(present.as_ref()) {
+        if !lock(&self.table).are_present_members(&present) {
             self.change(|table| table.set_present_members(present));
         }
     }
@@ -201,11 +198,6 @@ impl Slots {
     /// Continues the states of the slots after a restart. See [`SlotTable::restore`].
     pub fn restore(&self, slots: Vec<Option<SavedSlot>>, former_boots: Vec<BootId>) {
         self.change(|table| table.restore(slots, former_boots));
-    }
-
-    /// See [`SlotTable::set_supports_successors`].
-    pub fn set_supports_successors(&self, is_supported: bool) {
-        lock(&self.table).set_supports_successors(is_supported);
     }
 
     /// Appends the state and the data of a slot to the write-ahead log.

@@ -82,25 +82,17 @@ pub(super) struct NextBatch {
     head: peer::Batch,
     queued: Logged<VecDeque<Queued>>,
     now: Monotonic,
-    accepts_trees: bool,
 }
 
 impl NextBatch {
     /// Encodes the batch into `out`, one operation at a time, so that no second copy of all operations exists.
     pub(super) fn put(self, out: &mut BytesMut) {
-        let Self {
-            head,
-            queued,
-            now,
-            accepts_trees,
-        } = self;
+        let Self { head, queued, now } = self;
         head.encode_raw(out);
         for queued in queued.into_inner() {
             wire::put_operation(queued.operation, now, out);
         }
-        if accepts_trees {
-            wire::put_accepts_trees(out);
-        }
+        wire::put_accepts_trees(out);
     }
 }
 
@@ -169,7 +161,6 @@ impl Outgoing {
                     },
                     queued,
                     now: now.monotonic,
-                    accepts_trees: self.staging.is_supported(),
                 }))
             }
         }

@@ -37,7 +37,6 @@ enum WireBody {
     Tombstone,
     Text(Bytes),
     Bytes(Bytes),
-    /// Since version 12 of the protocol between nodes. Older releases reject the whole batch.
     Tree(Bytes),
 }
 

@@ -446,7 +446,7 @@ impl PeerTransport for StreamTransport {
             cursor: page.cursor,
             bytes_max: u32::try_from(page.bytes_max).unwrap_or(u32::MAX),
             held: page.held.terms().to_vec(),
-            accepts_trees: shared.node.replica.staging().is_supported(),
+            accepts_trees: true,
         };
         self.call(peer.node_id, request, Connection::pull_slots, |response| {
             Ok(Page {
@@ -514,10 +514,7 @@ impl PeerTransport for StreamTransport {
             }
         };
         let decode = |response: peer::CompareSlotsResponse| {
-            // `ghosts` has the digest of each slot's ghosts. Earlier releases do not send it, so missing digests count
-            // as 0.
-            let ghosts = response.ghosts.into_iter().chain(std::iter::repeat(0));
-            let fingerprints = response.digests.into_iter().zip(ghosts);
+            let fingerprints = response.digests.into_iter().zip(response.ghosts);
             let fingerprints = fingerprints.map(|(digest, ghosts)| Fingerprint { digest, ghosts });
             let differing = response.slots.into_iter().zip(fingerprints);
             let known = differing
@@ -602,8 +599,7 @@ impl PeerTransport for StreamTransport {
 }
 
 impl Shared {
-    /// Replaces the tree of a write by a flat value while a member runs an older release, and else by a reference if it
-    /// is large.
+    /// Replaces the tree of a write by a reference if it is large.
     #[inline]
     fn make_sendable(&self, operation: &mut Operation) {
         if let Kind::Write {
@@ -612,16 +608,9 @@ impl Shared {
             ..
         } = &mut operation.kind
             && let Some(Value::Tree(_)) = record.value()
+            && self.node.replica.staging().large_tree(record).is_some()
         {
-            let staging = self.node.replica.staging();
-            if let Some(flat) = (!staging.is_supported())
-                .then(|| wire::flattened(record))
-                .flatten()
-            {
-                *record = flat;
-            } else if staging.large_tree(record).is_some() {
-                *substitute = Some(Arc::new(Substitute::Reference(self.config.own)));
-            }
+            *substitute = Some(Arc::new(Substitute::Reference(self.config.own)));
         }
     }
 

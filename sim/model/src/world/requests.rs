@@ -2,6 +2,7 @@
 //! has the rules that comments refer to by number.
 
 use shard_cache_core::{
+    operation::Origin,
     quorum::{OnNewer, ReadOutcome, WriteOutcome},
     ring::{RingMember, slot::SlotConfiguration},
     version::{Stamp, Version},
@@ -221,7 +222,9 @@ impl World {
                 WriteOutcome::Open | WriteOutcome::Reconfigured | WriteOutcome::Hopeless => {}
             },
             Phase::WriteBack(entry) => {
-                if operation.stored(OnNewer::Satisfied) == WriteOutcome::Acknowledged {
+                if operation.stored(OnNewer::Confirm(Origin::ValidRead))
+                    == WriteOutcome::Acknowledged
+                {
                     self.finish_read(id, Some(entry));
                 }
             }

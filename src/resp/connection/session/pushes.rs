@@ -125,7 +125,6 @@ impl Session {
 
     fn begin_tracking(&mut self, options: TrackingOptions) -> Result<Step, Reply> {
         let (guard, access) = (&self.port.guard, self.identity.access());
-        guard.notifications.check_supported().map_err(Fault::from)?;
         for prefix in options.watched_prefixes() {
             Fault::check_name(&prefix, guard.limits.max_key_size)?;
             if let Err(denied) = access.scan(&prefix) {

@@ -77,7 +77,6 @@ impl Route {
         (coordinator.is_sequenced(hash, now) || self.port.transactions.holds_up(hash, is_write))
             && self.tracked.is_none()
             && self.absent_watches.is_empty()
-            && coordinator.supports_proposals()
             && !coordinator.is_single_owner(key)
     }
 }

@@ -58,7 +58,6 @@ pub(in crate::resp) async fn subscribe(
     client: &Arc<Client>,
     topics: Vec<Topic>,
 ) -> Result<Reply, Fault> {
-    guard.notifications.check_supported()?;
     for topic in &topics {
         Fault::check_name(&topic.name, guard.limits.max_key_size)?;
     }

@@ -18,7 +18,6 @@ use shard_cache_membership::{
 
 use super::{RECOVERING, RosterConfig, RosterState, current_record, state::StateMember, zoned};
 use crate::{
-    protocol::Feature,
     ring::{
         Bootstrap, MEMBERS_MAX, Ring, RingMember, Shape,
         attachment::Attachment,
@@ -223,16 +222,13 @@ impl Following {
     }
 
     /// Follows changes of zones and replica sets under the same boot id. A node with a data directory keeps its boot id when
-    /// it restarts with other settings. Older releases ignore such changes, so they must not be present.
+    /// it restarts with other settings.
     fn note_places(&mut self, view: &View) {
-        let is_supported = Feature::ReplicaSets.is_supported_by_all(view);
         for (&node_id, entry) in &mut self.entries {
             let member = view
                 .member(node_id)
                 .filter(|it| it.boot_id == entry.boot_id);
-            if !is_supported {
-                entry.replica_set = None;
-            } else if let Some(zoned) = member.and_then(|it| active_in(self.bootstrap, it)) {
+            if let Some(zoned) = member.and_then(|it| active_in(self.bootstrap, it)) {
                 (entry.zone, entry.replica_set) = (zoned.zone, zoned.replica_set);
             }
         }

@@ -15,9 +15,8 @@ use shard_cache_membership::{
     view::View,
 };
 
-use super::{RosterState, current_record, holders};
+use super::{RosterState, holders};
 use crate::{
-    protocol::Feature,
     ring::{Bootstrap, RingMember, operator_commands::OperatorCommands},
     time::Monotonic,
 };
@@ -140,7 +139,6 @@ impl Recovery {
     }
 
     /// Notes a roster that another node is using. If the sender is outside the ring, an earlier roster that lists this node stays.
-    /// Older releases do not name the sender.
     pub fn note_live(&mut self, sender: Option<NodeId>, roster: DatedRoster) {
         let is_outside =
             sender.is_some_and(|node| roster.state.kept().all(|it| it.node_id != node));
@@ -192,13 +190,9 @@ impl Recovery {
         for member in self.newest.state.kept() {
             let node = member.node_id;
             let seen = view.member(node).filter(|it| it.liveness.is_present());
-            let answer = seen.and_then(|seen| {
-                // Older releases do not say who answers.
-                let is_old =
-                    seen.protocol_max < (Feature::Restarts as u8) && current_record(seen).is_some();
+            let answer = seen.and_then(|_| {
                 let answer = self.answered.get(&node).copied();
-                let active = active.get(&node).copied().map(Some);
-                active.or(answer).or(is_old.then_some(None))
+                active.get(&node).copied().map(Some).or(answer)
             });
             match answer {
                 _ if commands.is_forgotten(member) => continue,

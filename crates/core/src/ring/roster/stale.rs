@@ -19,10 +19,7 @@ use shard_cache_membership::{
 };
 
 use super::{RosterState, holders};
-use crate::{
-    protocol::Feature,
-    ring::{RingMember, operator_commands::OperatorCommands, slot::Quorums},
-};
+use crate::ring::{RingMember, operator_commands::OperatorCommands, slot::Quorums};
 
 /// A node that gives up its log raises its durable mark to a multiple of this. It can begin a new log only after it has
 /// removed the old one, so a log that has failed is below such a mark for as long as it exists.
@@ -112,13 +109,7 @@ impl LogCheck {
         }
         let peers = roster.kept().filter(|it| it.node_id != view.own);
         let peers = Vec::from_iter(peers.filter(|it| !commands.is_forgotten(*it)));
-        // Older releases do not say who answers.
-        let is_old = |node_id| {
-            let member = view.member(node_id).filter(|it| it.liveness.is_present());
-            member.is_some_and(|it| it.protocol_max < Feature::Restarts as u8)
-        };
-        let has_answered =
-            |it: &RingMember| self.log_ends.contains_key(&it.node_id) || is_old(it.node_id);
+        let has_answered = |it: &RingMember| self.log_ends.contains_key(&it.node_id);
         let missing = Vec::from_iter(peers.iter().copied().filter(|it| !has_answered(it)));
         if !missing.is_empty() {
             self.awaited.extend(&missing);

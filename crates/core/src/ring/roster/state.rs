@@ -1,8 +1,7 @@
 //! The roster state that two nodes exchange when they synchronise their member lists (push-pull). It contains the
 //! members with their zones, and the *bootstrap*, which says when and by which node the first ring was formed.
 //!
-//! If a member has a replica set, the ids of all members' sets follow, with 8 bytes each and 0 for none. Releases before
-//! protocol 19 reject this form.
+//! If a member has a replica set, the ids of all members' sets follow, with 8 bytes each and 0 for none.
 //!
 //! Decoding checks length, number of members, order and trailing bytes, because the bytes come from the network.
 
@@ -101,7 +100,7 @@ impl RosterState {
         [self.encode_without_sets(), self.encode_sets()].concat()
     }
 
-    /// The first part of the encoding, which all releases can decode.
+    /// The first part of the encoding. The log stores the two parts separately.
     pub fn encode_without_sets(&self) -> Vec<u8> {
         bincode::serde::encode_to_vec(self, CODEC)
             .expect("integers and vectors of known length always encode")

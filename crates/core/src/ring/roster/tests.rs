@@ -27,7 +27,6 @@ struct ViewMember {
     record: Option<Announced>,
     zone: &'static str,
     replica_set: &'static str,
-    protocol_max: u8,
 }
 
 /// The gossip record that a member announces.
@@ -52,7 +51,6 @@ fn joining(node: u64) -> ViewMember {
         record,
         zone: "",
         replica_set: "",
-        protocol_max: crate::protocol::NEWEST,
     }
 }
 
@@ -105,7 +103,7 @@ impl ViewMember {
             boot_id: BootId(self.boot),
             gossip_addr: addr,
             peer_addr: addr,
-            protocol_max: self.protocol_max,
+            protocol_max: crate::protocol::NEWEST,
             liveness: self.liveness,
             record,
         }
@@ -891,7 +889,6 @@ fn any_seen(node: u64) -> impl Strategy<Value = Option<ViewMember>> {
         seen.prop_map(move |(boot, liveness, record, agrees)| ViewMember {
             node,
             replica_set: "",
-            protocol_max: crate::protocol::NEWEST,
             boot: record
                 .filter(|_| agrees)
                 .map_or(boot, |announced| announced.boot),

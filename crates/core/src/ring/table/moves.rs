@@ -6,8 +6,7 @@
 //! faster than their data is copied. A leaving node remains an owner until other owners have copied the data. Moves do
 //! not wait for owners that are offline.
 //!
-//! Gradual moves need the support of all members. While a member that supports only protocol version 1 is *present*
-//! (online: alive or suspect), slots move directly to the *wanted* owners, which the ring determines.
+//! A member is *present* if it is online: alive or suspect. The *wanted* owners are those that the ring determines.
 //!
 //! A node that is not full in its configuration *carries* the earlier one that it left, if it was full there.
 
@@ -41,12 +40,12 @@ type Created = HashMap<(SlotConfiguration, u32, u64, bool), Configuration>;
 
 impl SlotTable {
     /// Whether `present` equals the set of online members that the table already has.
-    pub fn are_present_members(&self, present: Option<&BTreeSet<RingMember>>) -> bool {
-        self.present.as_ref() == present
+    pub fn are_present_members(&self, present: &BTreeSet<RingMember>) -> bool {
+        self.present == *present
     }
 
-    /// Sets the present members, or `None` if one of them does not support gradual moves.
-    pub fn set_present_members(&mut self, present: Option<BTreeSet<RingMember>>) {
+    /// Sets the present members.
+    pub fn set_present_members(&mut self, present: BTreeSet<RingMember>) {
         self.present = present;
         // Only unsettled slots depend on the presence of their owners.
         self.dirty.extend(self.unsettled.iter());
@@ -112,7 +111,7 @@ impl SlotTable {
     ) -> Option<Configuration> {
         let (own, quorums) = (self.own, self.quorums);
         let may_leave = self.may_leave(slot);
-        let present = self.present.as_ref();
+        let present = &self.present;
         let cell = &mut self.cells[slot.index()];
         let state = cell.state.as_ref()?;
         let current = state.configuration();
@@ -121,11 +120,8 @@ impl SlotTable {
         // Accepts a peer's higher configuration if it has the wanted owners. During a gradual change, also accepts it
         // if all of its owners are present.
         let is_acceptable = |higher: &Configuration| {
-            let are_present = |present: &BTreeSet<RingMember>| {
-                let mut owners = higher.owners().iter();
-                owners.all(|owner| present.contains(owner))
-            };
-            higher.id().owners == wanted || (!is_wanted && present.is_some_and(are_present))
+            let mut owners = higher.owners().iter();
+            higher.id().owners == wanted || (!is_wanted && owners.all(|it| present.contains(it)))
         };
         let higher = cell
             .higher
@@ -143,11 +139,9 @@ impl SlotTable {
         }
         let create = || {
             let wanted = owners_of(ring, slot);
-            let owners = match present {
-                Some(present) if !is_peer_staying_below => {
-                    next_owners(current.owners(), &wanted, quorums, present)
-                }
-                Some(_) | None => wanted,
+            let owners = match is_peer_staying_below {
+                true => wanted,
+                false => next_owners(current.owners(), &wanted, quorums, present),
             };
             state.propose(owners, cell.number)
         };
@@ -157,13 +151,9 @@ impl SlotTable {
         state.may_adopt(to, own).then(|| to.clone())
     }
 
-    /// Whether the slot may leave its current configuration. With gradual moves, a slot may leave only if it is settled
-    /// or one of its owners is offline.
+    /// Whether the slot may leave its current configuration. It may if it is settled, or if one of its owners is offline.
     fn may_leave(&self, slot: Slot) -> bool {
-        let Some(present) = &self.present else {
-            return true;
-        };
-        let is_absent = |owner: &RingMember| !present.contains(owner);
+        let is_absent = |owner: &RingMember| !self.present.contains(owner);
         let state = self.state(slot);
         !self.unsettled.contains(slot)
             || state.is_some_and(|state| state.configuration().owners().iter().any(is_absent))

@@ -379,7 +379,7 @@ impl SlotTable {
         reply.grant = Some(grant);
         if reply.is_answered {
             reply.complete = state.complete().cloned();
-            reply.former_boots = self.announced_former_boots().to_vec();
+            reply.former_boots = self.former_boots.clone();
         }
         Some(reply)
     }

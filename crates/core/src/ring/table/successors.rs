@@ -2,25 +2,10 @@
 //!
 //! A *successor* is a node with a new boot id that has the data of its former ones, except for what they had not synced.
 
-use shard_cache_membership::identity::BootId;
-
 use super::SlotTable;
 use crate::ring::{RingMember, slot::SlotState};
 
 impl SlotTable {
-    /// Sets whether all present members support successors. An older member would declare a slot lost while other owners
-    /// recover it, so this node then does not answer as a successor.
-    pub const fn set_supports_successors(&mut self, is_supported: bool) {
-        self.supports_successors = is_supported;
-    }
-
-    pub(super) fn announced_former_boots(&self) -> &[BootId] {
-        match self.supports_successors {
-            true => &self.former_boots,
-            false => &[],
-        }
-    }
-
     /// Whether the node of a member has answered under another boot id, or an operator has forgotten the member.
     pub(super) fn has_ended(&self, state: &SlotState, member: RingMember) -> bool {
         self.forgotten.contains(&member) || state.has_restarted(member, self.own)
@@ -28,7 +13,7 @@ impl SlotTable {
 
     /// Makes this node full in the slots for which successors complete a cover. Returns their number.
     pub fn recover(&mut self) -> usize {
-        let own = (self.own, self.announced_former_boots());
+        let own = (self.own, &self.former_boots[..]);
         let is_recoverable = |state: &SlotState| {
             state.is_recoverable(own, self.quorums, &|member| self.has_ended(state, member))
         };

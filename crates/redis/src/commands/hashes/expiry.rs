@@ -128,7 +128,6 @@ impl NewExpiry {
         if at > EXPIRY_MAX {
             return Err(Fault::Expiry(self.command));
         }
-        entry.check_streams()?;
         Ok(Some(
             at.saturating_sub(entry.context().caller.system_offset),
         ))

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::{on_key, score};
 use crate::{
     collections::SortedSet,
-    commands::{call::Call, entry::Entry, row::ParseResult},
+    commands::{call::Call, row::ParseResult},
     wire::{fault::Fault, parser::Arguments, reply::Reply},
 };
 
@@ -128,7 +128,7 @@ fn add_all(
         }
         Reply::Integer(changes.added + i64::from(counts_changed) * changes.changed)
     };
-    Ok(Call::adding(command, Entry::check_collections, add).into())
+    Ok(Call::adding(command, add).into())
 }
 
 /// `ZINCRBY key increment member`

@@ -39,12 +39,6 @@ impl RequestOptions {
 }
 
 impl Coordinator {
-    /// Whether all members support trees, and thus values above `server.cache.max_value_size`.
-    #[must_use]
-    pub fn supports_trees(&self) -> bool {
-        self.staging.is_supported()
-    }
-
     #[must_use]
     pub const fn value_limits(&self) -> ValueLimits {
         self.updates.values
@@ -82,13 +76,13 @@ impl Coordinator {
         if placement.configuration.single_owner() == Some(self.own) {
             return None;
         }
-        if let Some(changes) = delta_between(old, value).filter(|_| self.supports_proposals()) {
+        if let Some(changes) = delta_between(old, value) {
             return Some(Arc::new(Substitute::Delta(Patch {
                 base: base.version,
                 changes,
             })));
         }
-        if !(old.size() > self.updates.values.large_bytes && self.supports_trees()) {
+        if old.size() <= self.updates.values.large_bytes {
             return None;
         }
         let patch = Patch::between((base.version, old), value)?;
@@ -112,7 +106,7 @@ impl Coordinator {
     /// A reference for the write-back of a large tree, which most owners have or can construct.
     pub(super) fn own_reference(&self, record: &Record) -> Option<Arc<Substitute>> {
         let is_large = record.value()?.tree()?.bytes() > self.updates.values.large_bytes;
-        (is_large && self.supports_trees()).then(|| Arc::new(Substitute::Reference(self.own)))
+        is_large.then(|| Arc::new(Substitute::Reference(self.own)))
     }
 
     /// Writes a new tree to this node's log before the store takes it, so that the shard stays available meanwhile.
@@ -283,7 +277,7 @@ impl Coordinator {
         };
         let mut owners = attempt.placement.configuration.owners().iter();
         let third = owners.find(|it| ![self.own, source].contains(&it.node_id));
-        match third.filter(|_| self.is_owner(attempt.placement) && self.supports_receipts()) {
+        match third.filter(|_| self.is_owner(attempt.placement)) {
             // Without the third owner, the quorum needs this node, which must fetch the value first.
             Some(third) => tokio::select! {
                 biased;
@@ -296,8 +290,7 @@ impl Coordinator {
 
     /// Stages a part of the outcome of a forwarded update if it is too large for a message.
     pub(in crate::coordinator) fn stage_large_part(&self, key: &Key, outcome: &mut UpdateOutcome) {
-        if outcome.payload_bytes() <= self.staging.limits.inline_bytes_max || !self.supports_trees()
-        {
+        if outcome.payload_bytes() <= self.staging.limits.inline_bytes_max {
             return;
         }
         // No record has this version.

@@ -413,9 +413,7 @@ impl Coordinator {
             ..CommandResult::default()
         };
         let is_due = |holders| !degraded && self.must_write_back(placement, holders, options);
-        if self.supports_trees()
-            && (attempt.function.is_some() || projection == Projection::Version)
-        {
+        if attempt.function.is_some() || projection == Projection::Version {
             let is_due = |version| {
                 is_due(if Some(version) == done.version {
                     replies.holders
@@ -761,7 +759,7 @@ impl Coordinator {
                 version,
                 record: None,
                 ..
-            } if self.supports_trees() => self.fetch_offered(attempt, holder, version).await,
+            } => self.fetch_offered(attempt, holder, version).await,
             Newest::Value { record, .. } => record,
             Newest::Nothing | Newest::Gone(_) | Newest::Ghost(_) | Newest::Unsure => None,
         };
@@ -865,9 +863,7 @@ impl Coordinator {
             _ if owner.node_id == self.own => (projection.for_local_copy(), None),
             // Large arguments do not fit into a message.
             Some(function)
-                if projection == PROMPT_RECORD
-                    && self.supports_functions()
-                    && function.payload_bytes() <= FLAT_BYTES_MAX =>
+                if projection == PROMPT_RECORD && function.payload_bytes() <= FLAT_BYTES_MAX =>
             {
                 let bytes_max = u32::try_from(self.updates.values.large_bytes).unwrap_or(u32::MAX);
                 let bytes_max = bytes_max.clamp(1, PROMPT_VALUE_BYTES_MAX);
@@ -888,7 +884,7 @@ impl Coordinator {
                 key: key.clone(),
                 projection,
                 is_explained: options.detail.is_explained(),
-                is_peek: options.detail.is_peek() && self.supports_peeks(),
+                is_peek: options.detail.is_peek(),
                 avoids_transactions: attempt.avoids_transactions,
                 ballot: attempt.ballot.copied(),
                 wants_receipts: attempt.ballot.is_some_and(|it| it.is_ballot()),

@@ -9,7 +9,7 @@ use shard_cache_membership::identity::NodeId;
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
 use crate::{
-    clock::{Monotonic, Now},
+    clock::Now,
     coordinator::{
         Attempt, Coordinator, Placement,
         exchange::{
@@ -35,9 +35,6 @@ use crate::{
 /// Maximum number of *restamps*: retries of a write with a higher version because an owner had a newer one. After that,
 /// the write is executed as an atomic update (see `update::queue`).
 const RESTAMPS_MAX: u32 = 4;
-/// Pause before the next retry of a write that has used up its `RESTAMPS_MAX` restamps. Used only if the write cannot
-/// join the queue of the key's updates, because a member of the cluster does not support atomic updates.
-const RESTAMP_PAUSE: Monotonic = Monotonic::from_millis(5);
 
 /// The result of one attempt. `outcome` is `None` if the deadline passed first. Small, because the request's future
 /// holds it while it waits.
@@ -262,7 +259,7 @@ impl Coordinator {
         if planted::one_owner_suffices() {
             return false;
         }
-        options.is_strict() && self.supports_receipts()
+        options.is_strict()
     }
 
     /// The kind of the attempts of [`Self::mutate`].
@@ -287,10 +284,7 @@ impl Coordinator {
             least: requirement.required,
             ..requirement
         };
-        let on_newer = match self.supports_receipts() {
-            true => OnNewer::Confirm(Origin::ValidRead),
-            false => OnNewer::Satisfied,
-        };
+        let on_newer = OnNewer::Confirm(Origin::ValidRead);
         let written = self.attempt_write(attempt, requirement, on_newer, record);
         written.await.ok()?.outcome
     }
@@ -306,10 +300,6 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<Option<CommandResult>, RequestError> {
-        if !self.supports_updates() {
-            self.clock.sleep(RESTAMP_PAUSE).await;
-            return Ok(None);
-        }
         match self
             .write_queued(key, (body, ttl), None, options, recorder)
             .await
@@ -431,7 +421,7 @@ impl Coordinator {
             recorder,
             ..
         } = attempt;
-        let is_write_back = matches!(on_newer.origin(), Origin::Read | Origin::ValidRead);
+        let is_write_back = on_newer.origin() == Origin::ValidRead;
         let (purpose, stage) = match is_write_back {
             true => (Purpose::WriteBack, Stage::WriteBack),
             false => (Purpose::Write, Stage::Quorum),

@@ -214,8 +214,8 @@ impl Coordinator {
         let (mut quorums, mut until) = (Quorums::default(), Monotonic::MAX);
         loop {
             let now = self.clock.monotonic();
-            // This node was paused, or older members do not report their hints.
-            if now >= until || !self.supports_local_reads() {
+            // This node was paused.
+            if now >= until {
                 self.map.backlog.begin_epoch();
             }
             quorums.follow(self.map.snapshot.load(), self);

@@ -1,11 +1,7 @@
 //! Batched Sets and reads have the same results as single ones.
 
 use super::*;
-use crate::{
-    protocol::{Feature, NEWEST},
-    store::Body,
-    telemetry::HedgeOutcome,
-};
+use crate::{store::Body, telemetry::HedgeOutcome};
 
 const BEHAVIOURS: [Behaviour; 4] = [
     Behaviour::Answers,
@@ -17,9 +13,6 @@ const BEHAVIOURS: [Behaviour; 4] = [
 /// Timeout of a request, in milliseconds. All requests share one simulated clock, and a sleep in any request advances
 /// it. The timeout must therefore exceed the sum of all their sleeps.
 const MILLIS: u64 = 2_000;
-
-/// The last protocol version in which each key needs its own operation.
-const OLDER: u8 = Feature::Reads as u8 - 1;
 
 fn keys() -> impl Iterator<Item = Key> {
     (0..5).map(|number| Key::new(format!("key-{number}").into()))
@@ -250,12 +243,8 @@ async fn batched_and_single_reads_have_the_same_results() {
         .into_iter()
         .flat_map(|first| BEHAVIOURS.map(|it| (first, it)))
     {
-        for (command, protocol) in [Command::Get, Command::Exists]
-            .into_iter()
-            .flat_map(|it| [(it.clone(), OLDER), (it, NEWEST)])
-        {
+        for command in [Command::Get, Command::Exists] {
             let world = TestCluster::new();
-            world.peers.set_protocol(protocol);
             world.hedge_after(Some(Duration::from_millis(5)));
             world.set_to_names().await;
             world.set_behaviour(1, first);
@@ -284,26 +273,23 @@ async fn batched_and_single_reads_have_the_same_results() {
 }
 
 #[tokio::test]
-async fn one_peer_gets_all_reads_in_one_operation_unless_a_member_is_older() {
-    for (protocol, operations) in [(NEWEST, 1), (OLDER, 5)] {
-        let world = TestCluster::new();
-        world.peers.set_protocol(protocol);
-        world.set_to_names().await;
-        world.hedge_after(None);
-        world.set_behaviour(1, Behaviour::Late);
-        world.set_behaviour(2, Behaviour::Late);
-        let keys = Vec::from_iter(keys());
-        let batch = (world.coordinator).read_batch(Op::Get, &keys, world.options(MILLIS));
-        let mut batch = std::pin::pin!(batch);
-        assert!(futures_util::poll!(&mut batch).is_pending());
-        let late = std::mem::take(&mut *crate::sync::lock(&world.peers.late));
-        assert_eq!(late.len(), operations);
-        world.in_flight.complete_together(late);
-        let results = batch.await;
-        let values = results.iter().flatten().flatten().map(value_of);
-        let names = keys.iter().take(4).map(|it| Some(&it.bytes()[..]));
-        assert!(values.eq(names.chain([None])), "{results:?}");
-    }
+async fn one_peer_gets_all_reads_in_one_operation() {
+    let world = TestCluster::new();
+    world.set_to_names().await;
+    world.hedge_after(None);
+    world.set_behaviour(1, Behaviour::Late);
+    world.set_behaviour(2, Behaviour::Late);
+    let keys = Vec::from_iter(keys());
+    let batch = (world.coordinator).read_batch(Op::Get, &keys, world.options(MILLIS));
+    let mut batch = std::pin::pin!(batch);
+    assert!(futures_util::poll!(&mut batch).is_pending());
+    let late = std::mem::take(&mut *crate::sync::lock(&world.peers.late));
+    assert_eq!(late.len(), 1);
+    world.in_flight.complete_together(late);
+    let results = batch.await;
+    let values = results.iter().flatten().flatten().map(value_of);
+    let names = keys.iter().take(4).map(|it| Some(&it.bytes()[..]));
+    assert!(values.eq(names.chain([None])), "{results:?}");
 }
 
 #[tokio::test]

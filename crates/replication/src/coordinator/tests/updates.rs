@@ -303,18 +303,6 @@ async fn a_full_queue_rejects_updates() {
 }
 
 #[tokio::test]
-async fn updates_are_rejected_while_a_member_does_not_support_them() {
-    let world = TestCluster::new();
-    world.peers.set_protocol(2);
-    let refused = world
-        .update(Condition::Always, Change::Add(1))
-        .await
-        .unwrap_err();
-    assert_eq!(refused.reason(), "old_member");
-    assert!(matches!(world.held(0), Lookup::Miss(_)));
-}
-
-#[tokio::test]
 async fn both_rounds_are_deferrable_for_the_owner_beyond_the_quorum() {
     let world = TestCluster::new();
     world.set_behaviour(2, Behaviour::Unreachable);

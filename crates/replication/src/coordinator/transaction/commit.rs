@@ -156,7 +156,7 @@ impl Transaction<'_> {
                 .map(|it| it.key.clone()),
         );
         let claim = self.claim_decision_record(&changed).await?;
-        let decision = match self.has_locks && changed.len() <= PROMISED_KEYS_MAX {
+        let decision = match changed.len() <= PROMISED_KEYS_MAX {
             true => self.lock_and_store(&mut changed, read, &claim).await,
             false => self.store_and_validate(&mut changed, read, &claim).await,
         };
@@ -274,7 +274,7 @@ impl Transaction<'_> {
         self.is_out_of_memory =
             decision.as_ref().err() == Some(&Setback::Failed(Unavailable::OutOfMemory.into()));
         self.enter("transaction.resolve");
-        if outcome == Outcome::Committed && self.has_locks {
+        if outcome == Outcome::Committed {
             self.resolve_committed(changed, claim).await;
             return Ok(());
         }
@@ -388,33 +388,22 @@ impl Transaction<'_> {
 
     /// Checks that each changed key still has its intent, and that each other key is as it was read. All intents are stored,
     /// so the transaction takes effect when this begins.
-    async fn validate(
-        &self,
-        changed: &mut [Changed],
-        read: &[(Key, Observed)],
-    ) -> Result<(), Setback> {
-        let round = match changed.len() {
-            ..=PROMISED_KEYS_MAX if !self.has_locks => Round::Prepare,
-            _ => Round::Lease,
-        };
-        let intents = in_waves(
-            changed.iter_mut(),
-            |_| 0,
-            |it| self.validate_intent(it, round),
-        );
+    async fn validate(&self, changed: &[Changed], read: &[(Key, Observed)]) -> Result<(), Setback> {
+        let intents = in_waves(changed, |_| 0, |it| self.validate_intent(it));
         let (intents, reads) = join(intents, self.validate_reads(read)).await;
         all_of(intents).and(reads)
     }
 
-    async fn validate_intent(&self, changed: &mut Changed, round: Round) -> Result<(), Setback> {
-        let answer = self.ask(&changed.key, round, Projection::Version).await?;
+    async fn validate_intent(&self, changed: &Changed) -> Result<(), Setback> {
+        let answer = self
+            .ask(&changed.key, Round::Lease, Projection::Version)
+            .await?;
         if !changed
             .intent
             .is_some_and(|(version, _)| answer.has(version))
         {
             return Err(Setback::Conflict);
         }
-        changed.observed.promise = (round == Round::Prepare).then(|| Box::new(answer));
         Ok(())
     }
 

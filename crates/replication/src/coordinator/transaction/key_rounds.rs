@@ -23,7 +23,7 @@ use crate::{
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Round {
     Lease,
-    /// A lease and a promise for an intent. It locks the key if all members support that.
+    /// A lease and a promise that locks the key for an intent. The intent has the predecessor of the ballot as its version.
     Lock,
     /// A lease and a promise that replace an intent. The transaction claims the key, because it cannot give it up.
     Prepare,
@@ -104,7 +104,7 @@ impl Transaction<'_> {
         Some(match round {
             Round::Lease => self.lease,
             Round::Lock => Lease {
-                locks: self.has_locks,
+                locks: true,
                 ..self.lease
             },
             Round::Prepare => self.claiming_lease(),
@@ -145,7 +145,7 @@ impl Transaction<'_> {
                 false => coordinator.next_version(),
             });
             let ballot = ballot.map(|it| {
-                if round == Round::Lock && self.has_locks {
+                if round == Round::Lock {
                     it.predecessor()
                 } else {
                     it

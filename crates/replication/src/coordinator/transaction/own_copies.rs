@@ -80,12 +80,12 @@ impl OwnCopies {
 }
 
 impl Coordinator {
-    /// `None` while a member runs a release without proposals, or while this node stores no writes because of its log.
+    /// `None` while this node stores no writes because of its log.
     #[must_use]
     pub fn own_copies(&self) -> Option<OwnCopies> {
         self.weak_self
             .upgrade()
-            .filter(|_| self.supports_proposals() && self.wal.check_writable().is_ok())
+            .filter(|_| self.wal.check_writable().is_ok())
             .map(OwnCopies)
     }
 }

@@ -134,7 +134,6 @@ impl Coordinator {
             tag_of(first).is_some_and(|tag| keys.all(|it| tag_of(it) == Some(tag)))
         });
         self.executor_of(tagged.unwrap_or(&self.sequencing.key), failed)
-            .filter(|_| self.supports_proposals())
     }
 
     /// Marks the key with this hash as one for which the transactions of several nodes compete.
@@ -279,7 +278,7 @@ impl Coordinator {
             .sequencing
             .executor
             .get()
-            .filter(|_| self.takes_forwards_of(origin) && self.supports_proposals());
+            .filter(|_| self.takes_forwards_of(origin));
         match executor.is_some_and(|execute| {
             execute(ReceivedForward {
                 origin,

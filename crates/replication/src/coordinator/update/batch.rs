@@ -137,7 +137,7 @@ impl Coordinator {
             accepts: Vec::with_capacity(keys.len()),
             ..Sorted::default()
         };
-        let (snapshot, is_supported) = (self.map.snapshot.load(), self.supports_proposals());
+        let snapshot = self.map.snapshot.load();
         snapshot.prefetch_owners(keys.iter().map(|key| snapshot.slot(key)));
         let placement_of = |key| {
             let slot = snapshot.slot(key);
@@ -146,7 +146,8 @@ impl Coordinator {
                 configuration: snapshot.configuration(slot)?.clone(),
                 newcomers: snapshot.newcomers(slot),
             };
-            (is_supported && self.may_propose_updates(&snapshot, &placement)).then_some(placement)
+            self.may_propose_updates(&snapshot, &placement)
+                .then_some(placement)
         };
         for (index, (key, queued)) in keys.iter().zip(updates).enumerate() {
             let is_usual = !queued.needs_all

@@ -54,13 +54,9 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) {
         // Large arguments do not fit into a message.
-        let is_bound_here = |QueuedUpdate { update, .. }: &QueuedUpdate| {
-            update.payload_bytes() > FLAT_BYTES_MAX
-                || update.is_function() && !self.supports_functions()
-        };
+        let is_bound_here = |it: &QueuedUpdate| it.update.payload_bytes() > FLAT_BYTES_MAX;
         // The sequencer executes updates between its groups of transactions, which would starve them elsewhere.
-        let is_sequenced =
-            self.is_sequenced(key.hash(), self.clock.monotonic()) && self.supports_proposals();
+        let is_sequenced = self.is_sequenced(key.hash(), self.clock.monotonic());
         let next_executor = |failed: &[NodeId]| match is_sequenced {
             true => self.sequencer([key].into_iter(), failed),
             false => self.executor_of(key, failed),
@@ -127,12 +123,7 @@ impl Coordinator {
         if deadline <= now.monotonic {
             return request.fail(UpdateError::NotApplied(NotUpdated::Late));
         }
-        request.renew_id(|| self.supports_receipts().then(|| self.next_version()));
-        let needs_receipts =
-            request.id.is_some() || request.updates.iter().any(|it| it.continues.is_some());
-        if needs_receipts && !self.supports_receipts() {
-            return;
-        }
+        request.renew_id(|| Some(self.next_version()));
         let patience =
             (deadline.saturating_sub(now.monotonic) / 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
         let until = request
@@ -290,14 +281,13 @@ impl Coordinator {
     pub(in crate::coordinator) fn report(
         &self,
         (node, token): (NodeId, u64),
-        mut results: Vec<Result>,
+        results: Vec<Result>,
     ) {
         if node == self.own {
             self.in_flight
                 .complete(token, OperationReply::UpdateResults(results));
             return;
         }
-        self.make_compatible(&mut results);
         let results = Kind::UpdateResults(Box::new(UpdateResults { token, results }));
         let deadline = self.clock.monotonic() + REPORT_TIMEOUT;
         let operation = operation(Token::NONE.raw(), deadline, results);

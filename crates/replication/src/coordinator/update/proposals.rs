@@ -57,7 +57,6 @@ impl Coordinator {
     ) -> Option<RoundsOutcome> {
         if requests.iter().any(|it| it.is_proposed || it.is_empty())
             || options.consistency != Consistency::Quorum
-            || !self.supports_proposals()
         {
             return None;
         }

@@ -462,9 +462,6 @@ impl Coordinator {
         queued: QueuedUpdate,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateOutcome, RequestError> {
-        if !self.supports_updates() {
-            return Err(UpdateError::NotApplied(NotUpdated::OldMember).into());
-        }
         let changed = (!matches!(queued.update.change, Change::Keep)).then_some(key);
         if changed.is_some() && self.fences.is_full() {
             return Err(Unavailable::Overloaded.into());
@@ -609,10 +606,8 @@ impl Coordinator {
         let mut fence = None;
         if let Some(own) = requests.last_mut().filter(|it| !it.is_forwarded) {
             fence = self.fences.get(key);
-            let has_receipts = match fence {
-                Some(_) => self.supports_receipts(),
-                None => self.placement(key).is_ok_and(|it| self.has_receipts(&it)),
-            };
+            let has_receipts =
+                fence.is_some() || self.placement(key).is_ok_and(|it| self.has_receipts(&it));
             (own.id, own.needs_accept) =
                 (has_receipts.then(|| self.next_version()), fence.is_some());
             let deadline = own
@@ -687,9 +682,7 @@ struct FenceGuard<'a> {
 
 impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
-        if let Some(key) = self.key
-            && self.coordinator.supports_receipts()
-        {
+        if let Some(key) = self.key {
             self.coordinator.fences.add(key);
         }
     }

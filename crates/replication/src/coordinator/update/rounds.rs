@@ -194,7 +194,7 @@ impl Coordinator {
                 let now = self.clock.monotonic();
                 match leased_since.get_or_insert(now) {
                     since if *since == now => {}
-                    since if now >= *since + LEASE_PATIENCE && self.supports_proposals() => {
+                    since if now >= *since + LEASE_PATIENCE => {
                         let certain = requests.iter_mut().filter(|it| it.unknown.is_none());
                         certain.for_each(|it| it.fail(UpdateError::NotApplied(NotUpdated::Leased)));
                     }
@@ -431,8 +431,8 @@ impl Coordinator {
         requests: &mut [UpdateRequest],
         placement: &Placement,
     ) -> Vec<Version> {
-        let has_receipts = self.has_receipts(placement)
-            || requests.iter().any(|it| it.id.is_some()) && self.supports_receipts();
+        let has_receipts =
+            self.has_receipts(placement) || requests.iter().any(|it| it.id.is_some());
         let mut versions = Vec::new();
         for request in requests.iter_mut().filter(|it| it.is_open()) {
             request.renew_id(|| has_receipts.then(|| self.next_version()));
@@ -748,14 +748,13 @@ pub(in crate::coordinator) fn not_applied(unavailable: Unavailable) -> UpdateErr
         Unavailable::Update(not_updated) => UpdateError::NotApplied(not_updated),
         Unavailable::Overloaded => UpdateError::NotApplied(NotUpdated::Overloaded),
         Unavailable::OutOfMemory => UpdateError::NotApplied(NotUpdated::OutOfMemory),
-        Unavailable::Joining
-        | Unavailable::Draining
-        | Unavailable::Clock(_)
-        | Unavailable::OldMember => UpdateError::NoQuorum {
-            reachable: 0,
-            owners: 0,
-            needed: 1,
-        },
+        Unavailable::Joining | Unavailable::Draining | Unavailable::Clock(_) => {
+            UpdateError::NoQuorum {
+                reachable: 0,
+                owners: 0,
+                needed: 1,
+            }
+        }
     }
 }
 

@@ -5,7 +5,7 @@ use crate::{
     clock::Clock as _,
     key::Key,
     store::{Applied, Body, Record},
-    test_nodes::{Behaviour, OTHER, OWN, PEER, QUORUMS, SLOTS, TestCluster, boot, key, record},
+    test_nodes::{Behaviour, OTHER, OWN, PEER, QUORUMS, SLOTS, TestCluster, key, record},
 };
 
 /// Three owners. The node under test has enough tombstones for low pressure, and its clock is past their lags.
@@ -21,12 +21,7 @@ async fn under_pressure() -> (TestCluster, Marks) {
     }
     world.clock.sleep(Duration::from_secs(60)).await;
     let copier = Copier::new(world.context.clone(), 1 << 30, None);
-    let marks = Marks::new(
-        world.context.clone(),
-        Agreements::default(),
-        QUORUMS,
-        copier,
-    );
+    let marks = Marks::new(world.context.clone(), QUORUMS, copier);
     (world, marks)
 }
 
@@ -106,22 +101,4 @@ async fn without_a_cover_the_tombstones_stay() {
     marks.round(Pressure::High).await;
     assert!(!has_mark(&world, &key("deleted-0")));
     assert_eq!(world.peers.store(OWN).pressure(), Pressure::Low);
-}
-
-#[tokio::test]
-async fn with_an_older_member_marks_wait_for_anti_entropy_in_both_directions() {
-    let (world, mut marks) = under_pressure().await;
-    world.peers.set_protocol(10);
-    let (members, now) = ([PEER, OTHER].map(boot), world.clock.wall_millis());
-    marks.agreements.set_members(members.into_iter());
-    for record in [Agreements::record, Agreements::record_own] {
-        marks.round(Pressure::High).await;
-        assert!(!has_mark(&world, &key("deleted-0")));
-        for member in members {
-            record(&marks.agreements, member, now);
-        }
-    }
-    marks.round(Pressure::High).await;
-    assert!(has_mark(&world, &key("deleted-0")));
-    assert_eq!(world.peers.store(PEER).seal(), None);
 }

@@ -67,8 +67,6 @@ pub struct Batch {
     pub clock: u64,
     /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
     pub operations: Vec<(u64, Result<Operation, Malformed>)>,
-    /// Whether replies may have trees.
-    pub accepts_trees: bool,
 }
 
 /// Decodes a batch from a frame, which is one length-prefixed message on the connection to a peer.
@@ -90,13 +88,12 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
         let operation = read_operation(operation, now)?;
         operations.push((operation.token, Ok(operation)));
     }
-    let accepts_trees = fields.varint(5)? > 0;
+    let _accepts_trees = fields.varint(5)?;
     fields.end()?;
     Ok(Batch {
         receiver,
         clock,
         operations,
-        accepts_trees,
     })
 }
 
@@ -111,11 +108,10 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
         receiver: batch.receiver,
         clock: batch.clock,
         operations: operations.collect(),
-        accepts_trees: batch.accepts_trees,
     }
 }
 
-/// Ends an encoded batch whose replies may have trees.
+/// Ends an encoded batch with `accepts_trees`. Without this field, release 1.0.0 flattens the trees in its replies.
 pub fn put_accepts_trees(out: &mut BytesMut) {
     out.put_slice(&[5 << 3 | VARINT, 1]);
 }
@@ -204,10 +200,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             of_record.length(2, of_value.bytes().len() + record.value.len());
             of_record.append(&of_value);
             let mut end = Head::<32>::new();
-            end.varint(
-                3,
-                u64::from(matches!(origin, Origin::Read | Origin::ValidRead)),
-            );
+            end.varint(3, u64::from(origin == Origin::ValidRead));
             end.varint(4, u64::from(origin == Origin::Update));
             match substitute {
                 Some(
@@ -225,7 +218,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             match origin {
                 Origin::Proposal => end.varint(7, PROPOSAL),
                 Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
-                Origin::Client | Origin::Read | Origin::Update => {}
+                Origin::Client | Origin::Update => {}
             }
             let mut rest = SmallVec::new();
             if let Some(list) = receipts {
@@ -524,8 +517,7 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
         (false, false, PROPOSAL) => Origin::Proposal,
         (false, false, VALID) => Origin::Valid,
         (false, false, _) => Origin::Client,
-        (true, _, VALID) => Origin::ValidRead,
-        (true, ..) => Origin::Read,
+        (true, ..) => Origin::ValidRead,
         (false, true, _) => Origin::Update,
     };
     let receipts = fields.message(8)?.map(read_list).transpose()?;

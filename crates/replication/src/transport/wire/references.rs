@@ -5,47 +5,26 @@ use shard_cache_proto::peer;
 
 use super::{decode_ballot, encode_ballot};
 use crate::{
-    collections,
     key::Key,
     operation::{ReadReply, RecordReply},
     staging::Staging,
-    store::{Body, Record, Value},
+    store::{Record, Value},
     version::Version,
 };
 
-/// Older releases store no larger value, in bytes.
-const FLATTENED_BYTES_MAX: usize = 8 << 20;
 /// The reply to a read has a larger tree only as a reference, in bytes. The reader may have most of it already.
 const REPLY_BYTES_MAX: usize = 64 << 10;
 
-/// A record as older releases store it. `None` if its value is too large for them, or an intent.
-pub fn flattened(record: &Record) -> Option<Record> {
-    let Some(value @ Value::Tree(_)) = record.value() else {
-        return Some(record.clone());
-    };
-    let bytes = (value.size() <= FLATTENED_BYTES_MAX && !value.is_intent())
-        .then(|| collections::flatten(value.clone()))?;
-    let form = value.form();
-    Some(Record {
-        body: Body::Value(Value::Flat { bytes, form }),
-        ..*record
-    })
-}
-
-/// Replaces a tree in the reply to a read if it cannot be sent. The reply then has the version, and the reader fetches it.
+/// Replaces a tree in the reply to a read if it is too large. The reply then has the version, and the reader fetches it.
 #[inline]
-pub fn sendable_reply(reply: &mut ReadReply, key: &Key, staging: &Staging, accepts_trees: bool) {
+pub fn sendable_reply(reply: &mut ReadReply, key: &Key, staging: &Staging) {
     if let ReadReply::Holds { held, .. } = reply
         && let RecordReply::Whole(record) = held
         && let Some(Value::Tree(tree)) = record.value()
+        && tree.bytes() > REPLY_BYTES_MAX.min(staging.limits.inline_bytes_max)
     {
-        let version = RecordReply::Version(record.version);
-        if !accepts_trees {
-            *held = flattened(record).map_or(version, RecordReply::Whole);
-        } else if tree.bytes() > REPLY_BYTES_MAX.min(staging.limits.inline_bytes_max) {
-            staging.offer(key, record);
-            *held = version;
-        }
+        staging.offer(key, record);
+        *held = RecordReply::Version(record.version);
     }
 }
 

@@ -42,7 +42,7 @@ fn any_configuration() -> impl Strategy<Value = SlotConfiguration> {
 /// Generates reads and writes.
 fn any_kind() -> impl Strategy<Value = Kind> {
     let key = prop::collection::vec(any::<u8>(), 1..32).prop_map(|key| Key::new(key.into()));
-    let origin = prop::sample::select(vec![Origin::Client, Origin::Read, Origin::Update]);
+    let origin = prop::sample::select(vec![Origin::Client, Origin::ValidRead, Origin::Update]);
     let projection = prop_oneof![
         Just(Projection::Record),
         (1u32..).prop_map(Projection::RecordUpTo),

@@ -1,10 +1,7 @@
 //! The decision of a node that has recovered its roster.
 
 use super::*;
-use crate::{
-    protocol::Feature,
-    ring::{operator_commands::OperatorCommands, roster::recovery::*},
-};
+use crate::ring::{operator_commands::OperatorCommands, roster::recovery::*};
 
 /// What node 1 sees of another member of its ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -25,12 +22,6 @@ fn dated(count: u64, admitted_millis: u64) -> DatedRoster {
     }
 }
 
-fn supporting_restarts(members: &[ViewMember]) -> View {
-    let mut view = view(members);
-    (view.members.iter_mut()).for_each(|it| it.protocol_max = Feature::Restarts as u8);
-    view
-}
-
 /// The decision of node 1. `peers` are the nodes from 2 on.
 fn decide(peers: &[Peer], commands: &OperatorCommands, now: Monotonic) -> Decision {
     let roster = dated(peers.len() as u64 + 1, WALL);
@@ -48,7 +39,7 @@ fn decide(peers: &[Peer], commands: &OperatorCommands, now: Monotonic) -> Decisi
             Peer::Loading | Peer::Waiting | Peer::Empty => joining(node),
         });
     }
-    recovery.decide(&supporting_restarts(&members), commands, now)
+    recovery.decide(&view(&members), commands, now)
 }
 
 #[test]
@@ -64,7 +55,7 @@ fn a_node_waits_for_a_majority_and_names_the_missing_members() {
 
 #[test]
 fn a_live_ring_decides_whether_the_node_is_a_member() {
-    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let view = view(&[active(1, formed_at(WALL, 1)), joining(3)]);
     let decide = |live: Option<DatedRoster>| {
         let mut recovery = Recovery::new(me(3), dated(3, WALL), Duration::ZERO);
         live.into_iter().for_each(|it| recovery.note_live(None, it));
@@ -82,7 +73,7 @@ fn a_live_ring_decides_whether_the_node_is_a_member() {
 
 #[test]
 fn a_leaving_node_that_has_missed_an_admission_does_not_overrule_the_members() {
-    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let view = view(&[active(1, formed_at(WALL, 1)), joining(3)]);
     let (listing, lacking) = (dated(3, WALL), dated(2, WALL + 1));
     let decide = |answers: &[(u64, &DatedRoster)], now| {
         let mut recovery = Recovery::new(me(3), listing.clone(), Duration::ZERO);
@@ -102,7 +93,7 @@ fn a_leaving_node_that_has_missed_an_admission_does_not_overrule_the_members() {
 
 #[test]
 fn a_node_keeps_a_member_whose_admission_the_live_ring_has_missed() {
-    let view = supporting_restarts(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let view = view(&[active(1, formed_at(WALL, 1)), joining(3)]);
     let decide = |live: DatedRoster| {
         let mut recovery = Recovery::new(me(3), dated(4, WALL), Duration::ZERO);
         recovery.note_answer(NodeId(1), Some(&live));

@@ -49,31 +49,3 @@ fn sets_travel_with_the_state() {
     adopter.update(&view(&[]), seconds(1), WALL);
     assert_eq!(have_sets(&adopter), [false, false, true]);
 }
-
-#[test]
-fn the_ring_has_no_sets_while_an_older_release_is_present() {
-    let (mut roster, bootstrap) = formed(3);
-    let before = roster.ring().expect("a ring").hash();
-    roster.update(
-        &all_but(3, bootstrap, &[in_set(2, bootstrap)]),
-        seconds(2),
-        WALL,
-    );
-    let older = ViewMember {
-        protocol_max: 18,
-        ..active(3, bootstrap)
-    };
-    roster.update(
-        &all_but(3, bootstrap, &[in_set(2, bootstrap), older]),
-        seconds(3),
-        WALL,
-    );
-    assert_eq!(roster.ring().expect("a ring").hash(), before);
-    assert!(
-        roster
-            .state(seconds(3))
-            .expect("a ring")
-            .encode_sets()
-            .is_empty()
-    );
-}

@@ -1,10 +1,7 @@
 //! The decision of node 1, whose log ends at position 100.
 
 use super::*;
-use crate::{
-    protocol::Feature,
-    ring::{operator_commands::OperatorCommands, slot::Quorums},
-};
+use crate::ring::{operator_commands::OperatorCommands, slot::Quorums};
 
 const QUORUMS: Quorums = Quorums {
     replication_factor: 3,
@@ -33,7 +30,6 @@ fn check(reports: &[LogReport]) -> LogCheck {
 fn decide(check: &mut LogCheck, members: u64, commands: &OperatorCommands) -> Option<StaleLog> {
     let mut view = view(&Vec::from_iter((1..=members).map(joining)));
     view.own = NodeId(1);
-    (view.members.iter_mut()).for_each(|it| it.protocol_max = Feature::Restarts as u8);
     let roster = formed(members).0.state(WAIT).expect("a ring");
     check.decide(&roster, &view, commands, QUORUMS)
 }

@@ -21,7 +21,7 @@ fn moved(before: &[u64], after: &[u64]) -> SlotTable {
     let mut table = SlotTable::new(SLOTS, member(1), QUORUMS);
     let first = ring(SLOTS, before);
     table.form(&first);
-    table.set_present_members(Some(members(before)));
+    table.set_present_members(members(before));
     for slot in (0..SLOTS).map(Slot) {
         let owners = first.owners(slot);
         owners.iter().for_each(|it| table.note_full(slot, *it));
@@ -88,7 +88,7 @@ fn a_move_cancels_the_copies_of_the_slot() {
     let mut table = moved(&[1, 2, 3], &[1, 2]);
     table.queue_copy(member(2), Slot(0));
     assert!(table.is_queued(Slot(0)));
-    table.set_present_members(None);
+    table.set_present_members(members(&[1, 4]));
     change_ring(&mut table, &[1, 4]);
     assert_eq!(next(&mut table, Urgency::Background, 1), None);
 }

@@ -74,7 +74,7 @@ proptest! {
 /// A table of the first ring of three nodes, in which all slots are settled.
 fn settled() -> SlotTable {
     let mut table = SlotTable::new(SLOTS, member(1), QUORUMS);
-    table.set_present_members(Some(members(&[1, 2, 3, 4, 5])));
+    table.set_present_members(members(&[1, 2, 3, 4, 5]));
     let ring = ring(SLOTS, &[1, 2, 3]);
     table.form(&ring);
     table.set_ring(ring);
@@ -101,23 +101,8 @@ fn the_next_step_follows_when_owners_are_full_or_one_is_offline() {
     table.set_ring(ring(SLOTS, &[3, 4, 5]));
     assert_eq!(table.moves(), vec![], "the owners are still copying");
     // Node 2, an owner of all slots, goes offline.
-    table.set_present_members(Some(members(&[1, 3, 4, 5])));
+    table.set_present_members(members(&[1, 3, 4, 5]));
     assert_eq!(table.moves().len(), usize::from(SLOTS));
-}
-
-#[test]
-fn without_support_of_all_members_slots_move_directly() {
-    let mut table = settled();
-    table.set_present_members(None);
-    for nodes in [[2, 3, 4], [3, 4, 5]] {
-        table.set_ring(ring(SLOTS, &nodes));
-        let moves = table.moves();
-        assert_eq!(moves.len(), usize::from(SLOTS));
-        let wanted = ring(SLOTS, &nodes);
-        let is_direct = |to: &Move| to.to.id().owners == wanted.configuration(to.slot).owners;
-        assert!(moves.iter().all(is_direct));
-        table.apply_moves(moves);
-    }
 }
 
 #[test]

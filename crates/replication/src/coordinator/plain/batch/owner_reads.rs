@@ -54,12 +54,11 @@ impl OwnerReads {
     /// Executes the reads of this node's own copies, and adds the others to `dispatch`.
     pub(super) fn finish(mut self, batch: &mut ReadBatch, dispatch: &mut Dispatch<'_>) {
         let (coordinator, now) = (dispatch.coordinator, dispatch.now);
-        let is_supported = coordinator.supports_grouped_reads();
         for group in &mut self.groups {
             let (owner, reads) = (group.owner, std::mem::take(&mut group.reads));
             let key_bytes = || reads.iter().map(|it| it.key.bytes().len()).sum::<usize>();
             let is_own = owner == coordinator.own;
-            if !(is_own || is_supported && reads.len() > 1 && key_bytes() <= KEYS_BYTES_MAX) {
+            if !(is_own || reads.len() > 1 && key_bytes() <= KEYS_BYTES_MAX) {
                 for (read, place) in reads.into_iter().zip(&group.places) {
                     let number = batch.add_operation(&[*place]);
                     let operation = single(dispatch, number, read, self.avoids_transactions);
