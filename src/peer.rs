@@ -209,7 +209,7 @@ impl PeerParts {
                 _ if !trusted => OperationReply::Failed(Failure::Drift),
                 // A forward names no root, and may come from another cluster whose member had this address.
                 Ok(Operation {
-                    kind: Kind::Updates(_) | Kind::Sequence(_) | Kind::Turn(_),
+                    kind: Kind::Updates(_) | Kind::Sequence(_),
                     ..
                 }) if !is_addressee => OperationReply::Failed(Failure::NotFull),
                 Ok(operation) => self.execute(operation, now),
@@ -232,9 +232,7 @@ impl PeerParts {
     }
 
     fn execute(&self, operation: Operation, now: Now) -> OperationReply {
-        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) =
-            operation.kind
-        {
+        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) = operation.kind {
             return self.coordinator.receive(operation);
         }
         let (mut reply, staging) = (self.replica.handle(&operation, now), self.replica.staging());

@@ -1,6 +1,6 @@
 //! The calls of the peer service that have one request and one response.
 
-use std::{collections::VecDeque, time::Duration};
+use std::time::Duration;
 
 use bytes::Bytes;
 use shard_cache_membership::{identity::BootId, inquiry, replay::Introduction};
@@ -36,19 +36,6 @@ impl PeerParts {
         match self.wal.has_failed_since(epoch) {
             true => Err(unavailable(LogFailed)),
             false => Ok(()),
-        }
-    }
-
-    pub(super) async fn operate(&self, request: peer::Batch) -> Reply<peer::ReplyBatch> {
-        let mut ready = VecDeque::new();
-        self.handle_batch(request, &mut ready);
-        let mut logged = self.commit(ready).await;
-        match (logged.pop_front(), logged.pop_front()) {
-            (Some(replies), None) => Ok(replies),
-            // Only a batch with several operations can have replies that do not fit into one message.
-            (None | Some(_), _) => Err(Status::out_of_range(
-                "the replies do not fit into one message",
-            )),
         }
     }
 

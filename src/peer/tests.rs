@@ -1,5 +1,5 @@
-use peer::{peer_client::PeerClient, reply::Outcome};
-use peer_server::{Peer as _, PeerServer};
+use peer::reply::Outcome;
+use peer_server::Peer as _;
 use shard_cache_membership::identity::BootId;
 
 use shard_cache_replication::test_nodes::{
@@ -160,37 +160,6 @@ fn an_empty_batch_returns_only_the_clock() {
     }
 }
 
-/// Nodes of an older release call the gRPC methods `Link` or `Operate` if their setting `server.peer.link` is `stream`
-/// or `unary`.
-#[tokio::test]
-async fn operations_that_arrive_by_grpc_are_answered() {
-    let (api, _) = api(SingleNode::default());
-    let mut client = PeerClient::new(PeerServer::new(api));
-    let batch = |token| peer::Batch {
-        operations: vec![peer::Operation {
-            token,
-            configuration: Some(peer::Configuration::default()),
-            budget_micros: 1_000_000,
-            kind: Some(peer::operation::Kind::Read(peer::Read::default())),
-            ..Default::default()
-        }],
-        ..Default::default()
-    };
-    let outcomes = |answered: &peer::ReplyBatch| -> Vec<_> {
-        let replies = answered.replies.iter();
-        replies.map(|it| (it.token, it.outcome())).collect()
-    };
-    let answered = client.operate(batch(1)).await.unwrap().into_inner();
-    assert_eq!(outcomes(&answered), [(1, Outcome::WrongConfig)]);
-    let link = client.link(tokio_stream::iter([batch(2), batch(3)])).await;
-    let mut answers = link.unwrap().into_inner();
-    for token in [2, 3] {
-        let answered = answers.message().await.unwrap().unwrap();
-        assert_eq!(outcomes(&answered), [(token, Outcome::WrongConfig)]);
-    }
-    assert_eq!(answers.message().await.unwrap(), None);
-}
-
 #[tokio::test]
 async fn slots_with_dropped_hints_are_marked_for_repair() {
     let queries = SingleNode::default();
@@ -228,25 +197,20 @@ async fn a_comparison_without_slots_records_the_agreement() {
 #[tokio::test]
 async fn a_forward_for_another_boot_id_is_not_executed() {
     let (api, _) = api(SingleNode::default());
-    let mut client = PeerClient::new(PeerServer::new(api));
     for (receiver, is_refused) in [(boot(OWN).0, false), (boot(OWN).0 + 1, true)] {
-        let turn = peer::Turn {
-            id: Some(peer::Ballot::default()),
-            over: true,
-            ..Default::default()
-        };
         let batch = peer::Batch {
             receiver,
             operations: vec![peer::Operation {
                 configuration: Some(peer::Configuration::default()),
                 budget_micros: 1_000_000,
-                kind: Some(peer::operation::Kind::Turn(turn)),
+                kind: Some(peer::operation::Kind::Updates(peer::Updates::default())),
                 ..Default::default()
             }],
             ..Default::default()
         };
-        let answered = client.operate(batch).await.unwrap().into_inner();
-        let outcome = answered.replies[0].outcome();
+        let mut ready = VecDeque::new();
+        api.parts.handle_batch(batch, &mut ready);
+        let outcome = ready[0].replies[0].outcome();
         assert_eq!(outcome == Outcome::NotFull, is_refused, "{outcome:?}");
     }
 }

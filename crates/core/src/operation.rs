@@ -90,7 +90,6 @@ pub enum Kind {
     Updates(Box<ForwardedUpdates>),
     /// The results of forwarded updates, sent back to the coordinator that forwarded them.
     UpdateResults(Box<UpdateResults>),
-    Turn(Box<TurnRequest>),
     NoteQuery(Box<NoteQuery>),
     /// The operation's own slot and configuration are those of the first key. The owner answers as to a write.
     Transaction(Arc<TransactionProposal>),
@@ -123,18 +122,6 @@ pub struct ForwardedTransactions {
     pub id: TransactionId,
     /// The encoded transactions.
     pub payload: Bytes,
-}
-
-/// The request of an older release for a *turn*: the right to run the next transaction on a key. This release grants each one
-/// at once, with empty [`UpdateResults`].
-#[derive(Clone, PartialEq, Eq, Debug)]
-pub struct TurnRequest {
-    pub key: Key,
-    pub reply_to: NodeId,
-    /// Identifies the turn.
-    pub id: Version,
-    /// Whether the node ends the turn instead, or no longer waits for it.
-    pub is_over: bool,
 }
 
 /// A transaction's lease of a key. While the transaction holds the lease, owners refuse other updates of the key.
@@ -205,7 +192,6 @@ impl Kind {
             Self::Reads { .. }
             | Self::Updates(_)
             | Self::UpdateResults(_)
-            | Self::Turn(_)
             | Self::NoteQuery(_)
             | Self::Transaction(_)
             | Self::Sequence(_) => None,
@@ -233,7 +219,6 @@ impl Kind {
             Self::Reads { .. }
             | Self::Updates(_)
             | Self::UpdateResults(_)
-            | Self::Turn(_)
             | Self::NoteQuery(_)
             | Self::Sequence(_) => false,
             Self::Transaction(_) => true,
@@ -273,7 +258,6 @@ impl Kind {
                 updates.key.bytes().len() + values.sum::<usize>()
             }
             Self::NoteQuery(query) => query.key.bytes().len(),
-            Self::Turn(turn) => turn.key.bytes().len(),
             Self::Transaction(proposal) => {
                 proposal.keys.iter().map(ProposedKey::payload_bytes).sum()
             }

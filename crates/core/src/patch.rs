@@ -28,8 +28,6 @@ pub enum Substitute {
     BarePatch(Patch),
     /// The owner can fetch the value from this node. The transport repeats the write until the owner has the value.
     Reference(NodeId),
-    /// A patch of an older release. The owner answers `NO_BASE`, and then gets the whole value.
-    OlderPatch,
     /// A [delta](crate::patch). If the owner lacks the base, the transport sends the write again with the value. An empty
     /// delta of an intent stands for its new value.
     Delta(Patch),
@@ -41,7 +39,7 @@ impl Substitute {
     pub const fn payload_bytes(&self) -> usize {
         match self {
             Self::Patch(patch) | Self::BarePatch(patch) | Self::Delta(patch) => patch.changes.len(),
-            Self::Reference(_) | Self::OlderPatch => 0,
+            Self::Reference(_) => 0,
         }
     }
 }

@@ -144,7 +144,6 @@ impl Replica {
             Kind::Reads { .. }
             | Kind::Updates(_)
             | Kind::UpdateResults(_)
-            | Kind::Turn(_)
             | Kind::NoteQuery(_)
             | Kind::Sequence(_) => {
                 return self.execute(operation, now);
@@ -344,7 +343,7 @@ impl Replica {
                 None => OperationReply::Failed(Failure::WrongConfig),
             },
             // These operations are for coordinators and never reach a replica.
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) => {
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) => {
                 return OperationReply::Failed(Failure::Broken);
             }
         };
@@ -393,7 +392,6 @@ impl Replica {
                 self.staging.construct_patched(key, record, patch)
             }
             Substitute::Reference(_) => self.staging.construct(key, record.version),
-            Substitute::OlderPatch => None,
             Substitute::Delta(delta) => {
                 let base = self.store.held_value(key, Some(delta.base))?;
                 let body = Body::Value(match delta.changes.is_empty() {
@@ -746,8 +744,8 @@ impl Replica {
             Err(reason) => return OperationReply::Read(refusal(reason)),
         };
         let reply = match holder {
-            Some(holder) if holder.uses_intents() => transaction_reply(found, projection, vote),
-            Some(_) | None => read_reply(found, projection, vote),
+            Some(_) => transaction_reply(found, projection, vote),
+            None => read_reply(found, projection, vote),
         };
         match (list, &reply) {
             (Some(list), ReadReply::Holds { .. } | ReadReply::Miss { .. }) => {
@@ -769,10 +767,7 @@ impl Replica {
             true => Ok(self.store.release(key, lease.holder, now_millis)),
             false => self.store.lease(key, lease.holder, now_millis),
         };
-        found.map_or_else(refusal, |found| match lease.holder.uses_intents() {
-            true => transaction_reply(found, projection, vote),
-            false => read_reply(found, Projection::Version, vote),
-        })
+        found.map_or_else(refusal, |found| transaction_reply(found, projection, vote))
     }
 
     /// Advances the clock to a version. Rejects versions that are more than `DRIFT_MAX_MILLIS` ahead of node time, so

@@ -452,7 +452,7 @@ impl PeerTransport for Peers {
             return Ok(());
         }
         // Test peers have no coordinator to execute these operations.
-        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) = operation.kind {
+        if let Kind::Updates(_) | Kind::UpdateResults(_) = operation.kind {
             return Err(NotSent::Disconnected);
         }
         let apply = || {

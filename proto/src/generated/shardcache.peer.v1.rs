@@ -9,7 +9,7 @@ pub struct Introduction {
     pub floor: u64,
 }
 /// All operations that were queued for a peer when the link was ready to write. A batch without operations requests the
-/// peer's clock. The reply is one batch without replies.
+/// peer's clock. The reply is one batch without replies. Batches and their replies travel as frames over TCP, without gRPC.
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Batch {
     /// Boot id of the sender, and the boot id that it expects the receiver to have.
@@ -41,10 +41,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(
-        oneof = "operation::Kind",
-        tags = "6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
-    )]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 11, 13, 14, 15, 16, 17, 18")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -59,15 +56,9 @@ pub mod operation {
         Updates(super::Updates),
         #[prost(message, tag = "9")]
         Updated(super::Updated),
-        /// A write whose value is a patch of bytes. Only versions 6 to 11 of the protocol between nodes send it. Later ones
-        /// reply with NO_BASE.
-        #[prost(message, tag = "10")]
-        Patch(super::Write),
         /// A write with a tree, a patch or a reference.
         #[prost(message, tag = "11")]
         LargeWrite(super::Write),
-        #[prost(message, tag = "12")]
-        Turn(super::Turn),
         /// `slot` and `configuration` are those of the first key.
         #[prost(message, tag = "13")]
         Reads(super::Reads),
@@ -472,8 +463,6 @@ pub mod forward_replies {
         /// What the asker publishes after the commit.
         #[prost(message, repeated, tag = "3")]
         pub messages: ::prost::alloc::vec::Vec<Message>,
-        #[prost(message, repeated, tag = "4")]
-        pub events: ::prost::alloc::vec::Vec<Event>,
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Message {
@@ -483,14 +472,6 @@ pub mod forward_replies {
         pub shard: bool,
         #[prost(bytes = "bytes", tag = "3")]
         pub payload: ::prost::bytes::Bytes,
-    }
-    /// A keyspace event.
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct Event {
-        #[prost(bytes = "bytes", tag = "1")]
-        pub key: ::prost::bytes::Bytes,
-        #[prost(string, tag = "2")]
-        pub name: ::prost::alloc::string::String,
     }
 }
 /// The requests that have recently changed a key.
@@ -554,8 +535,7 @@ pub struct Read {
     #[prost(message, optional, tag = "5")]
     pub ballot: ::core::option::Option<Ballot>,
     /// The transaction to which this read belongs. While a transaction holds the lease of a key, the receiver refuses
-    /// other leases and promises for this key. With `ballot`, the transaction uses its lease. Without, it acquires the
-    /// lease.
+    /// other leases and promises for this key. The read acquires or renews the lease.
     #[prost(message, optional, tag = "6")]
     pub lease_holder: ::core::option::Option<Ballot>,
     /// The transaction releases its lease instead.
@@ -568,8 +548,8 @@ pub struct Read {
     /// The read does not count as an access for eviction.
     #[prost(bool, tag = "9")]
     pub peek: bool,
-    /// How long the leases of `lease_holder` last after this read, in milliseconds. If it is set, they also stop plain writes,
-    /// a promise acquires the lease, and the reply can have an intent.
+    /// How long the leases of `lease_holder` last after this read, in milliseconds. 0 only in a release that ends
+    /// reservations. With `lease_holder`, a promise acquires the lease, and the reply can have an intent.
     #[prost(uint32, tag = "10")]
     pub lease_millis: u32,
     /// Reply with LEASED if a transaction may have changed the slot in the last 2 s.
@@ -619,20 +599,6 @@ pub struct ReadReplies {
     /// In the order of the keys. The token is the index of the key.
     #[prost(message, repeated, tag = "2")]
     pub others: ::prost::alloc::vec::Vec<Reply>,
-}
-/// Asks for the right to run the next transaction on a contended key. The receiver replies with TAKEN, and grants the turn with
-/// the operation Updated. Only versions 13 to 17 of the protocol between nodes send it. Later ones grant each turn at once.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-pub struct Turn {
-    #[prost(bytes = "bytes", tag = "1")]
-    pub key: ::prost::bytes::Bytes,
-    #[prost(fixed64, tag = "2")]
-    pub asker: u64,
-    #[prost(message, optional, tag = "3")]
-    pub id: ::core::option::Option<Ballot>,
-    /// The asker ends the turn instead, or no longer waits for it.
-    #[prost(bool, tag = "4")]
-    pub over: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ballot {
@@ -2193,54 +2159,6 @@ pub mod peer_client {
             self.inner = self.inner.max_encoding_message_size(limit);
             self
         }
-        /// Executes the operations of a long-lived stream, and replies in the same order. Only older releases call this:
-        /// current nodes send the same messages over TCP without gRPC.
-        pub async fn link(
-            &mut self,
-            request: impl tonic::IntoStreamingRequest<Message = super::Batch>,
-        ) -> std::result::Result<
-            tonic::Response<tonic::codec::Streaming<super::ReplyBatch>>,
-            tonic::Status,
-        > {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/shardcache.peer.v1.Peer/Link",
-            );
-            let mut req = request.into_streaming_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Link"));
-            self.inner.streaming(req, path, codec).await
-        }
-        /// Executes the operations of one batch. Only older releases call this.
-        pub async fn operate(
-            &mut self,
-            request: impl tonic::IntoRequest<super::Batch>,
-        ) -> std::result::Result<tonic::Response<super::ReplyBatch>, tonic::Status> {
-            self.inner
-                .ready()
-                .await
-                .map_err(|e| {
-                    tonic::Status::unknown(
-                        format!("Service was not ready: {}", e.into()),
-                    )
-                })?;
-            let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static(
-                "/shardcache.peer.v1.Peer/Operate",
-            );
-            let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Operate"));
-            self.inner.unary(req, path, codec).await
-        }
         /// Exchanges the full membership state.
         pub async fn push_pull(
             &mut self,
@@ -2514,23 +2432,6 @@ pub mod peer_server {
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
     #[async_trait]
     pub trait Peer: std::marker::Send + std::marker::Sync + 'static {
-        /// Server streaming response type for the Link method.
-        type LinkStream: tonic::codegen::tokio_stream::Stream<
-                Item = std::result::Result<super::ReplyBatch, tonic::Status>,
-            >
-            + std::marker::Send
-            + 'static;
-        /// Executes the operations of a long-lived stream, and replies in the same order. Only older releases call this:
-        /// current nodes send the same messages over TCP without gRPC.
-        async fn link(
-            &self,
-            request: tonic::Request<tonic::Streaming<super::Batch>>,
-        ) -> std::result::Result<tonic::Response<Self::LinkStream>, tonic::Status>;
-        /// Executes the operations of one batch. Only older releases call this.
-        async fn operate(
-            &self,
-            request: tonic::Request<super::Batch>,
-        ) -> std::result::Result<tonic::Response<super::ReplyBatch>, tonic::Status>;
         /// Exchanges the full membership state.
         async fn push_pull(
             &self,
@@ -2676,93 +2577,6 @@ pub mod peer_server {
         }
         fn call(&mut self, req: http::Request<B>) -> Self::Future {
             match req.uri().path() {
-                "/shardcache.peer.v1.Peer/Link" => {
-                    #[allow(non_camel_case_types)]
-                    struct LinkSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::StreamingService<super::Batch>
-                    for LinkSvc<T> {
-                        type Response = super::ReplyBatch;
-                        type ResponseStream = T::LinkStream;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::ResponseStream>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<tonic::Streaming<super::Batch>>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::link(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = LinkSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.streaming(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
-                "/shardcache.peer.v1.Peer/Operate" => {
-                    #[allow(non_camel_case_types)]
-                    struct OperateSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::Batch>
-                    for OperateSvc<T> {
-                        type Response = super::ReplyBatch;
-                        type Future = BoxFuture<
-                            tonic::Response<Self::Response>,
-                            tonic::Status,
-                        >;
-                        fn call(
-                            &mut self,
-                            request: tonic::Request<super::Batch>,
-                        ) -> Self::Future {
-                            let inner = Arc::clone(&self.0);
-                            let fut = async move {
-                                <T as Peer>::operate(&inner, request).await
-                            };
-                            Box::pin(fut)
-                        }
-                    }
-                    let accept_compression_encodings = self.accept_compression_encodings;
-                    let send_compression_encodings = self.send_compression_encodings;
-                    let max_decoding_message_size = self.max_decoding_message_size;
-                    let max_encoding_message_size = self.max_encoding_message_size;
-                    let inner = self.inner.clone();
-                    let fut = async move {
-                        let method = OperateSvc(inner);
-                        let codec = tonic_prost::ProstCodec::default();
-                        let mut grpc = tonic::server::Grpc::new(codec)
-                            .apply_compression_config(
-                                accept_compression_encodings,
-                                send_compression_encodings,
-                            )
-                            .apply_max_message_size_config(
-                                max_decoding_message_size,
-                                max_encoding_message_size,
-                            );
-                        let res = grpc.unary(method, req).await;
-                        Ok(res)
-                    };
-                    Box::pin(fut)
-                }
                 "/shardcache.peer.v1.Peer/PushPull" => {
                     #[allow(non_camel_case_types)]
                     struct PushPullSvc<T: Peer>(pub Arc<T>);

@@ -102,10 +102,7 @@ fn tamper(
                 .for_each(|it| it.tamper(plant));
             None
         }
-        Kind::Write(write)
-        | Kind::Patch(write)
-        | Kind::LargeWrite(write)
-        | Kind::BasedWrite(write) => {
+        Kind::Write(write) | Kind::LargeWrite(write) | Kind::BasedWrite(write) => {
             write.receipts.iter_mut().for_each(|it| it.tamper(plant));
             let record = write.record.as_mut()?;
             // If the sender is not the coordinator that issued the record's version, the write is a repair, such as the
@@ -137,7 +134,6 @@ fn tamper(
         Kind::Reads(_)
         | Kind::Updates(_)
         | Kind::Updated(_)
-        | Kind::Turn(_)
         | Kind::Sequence(_)
         | Kind::NoteQuery(_) => None,
     }

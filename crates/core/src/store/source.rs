@@ -92,7 +92,7 @@ pub(super) fn rejection(
 ) -> Option<Applied> {
     match (version_order, source) {
         (VersionOrder::Higher, Source::Client)
-            if !shard.leases.admit_write(probe.position, now_millis) =>
+            if !shard.leases.admit(probe.position, None, now_millis) =>
         {
             Some(Applied::Leased)
         }

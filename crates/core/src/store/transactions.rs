@@ -21,12 +21,7 @@ impl Store {
             Some(promise) if promise.is_fresh(now_millis) => {
                 Err(NotPromised::Newer(promise.version))
             }
-            Some(_) | None => Ok(read_any(
-                &mut shard,
-                &probe,
-                now_millis,
-                holder.uses_intents(),
-            )),
+            Some(_) | None => Ok(read_any(&mut shard, &probe, now_millis, true)),
         }
     }
 

@@ -17,9 +17,7 @@ impl Label {
         let op = match operation.kind {
             Kind::Read { .. } | Kind::Reads { .. } | Kind::NoteQuery(_) => ReplicaOp::Read,
             Kind::Write { .. } | Kind::Transaction(_) => ReplicaOp::Write,
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Turn(_) | Kind::Sequence(_) => {
-                ReplicaOp::Updates
-            }
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) => ReplicaOp::Updates,
         };
         let requests = operation.kind.requests() as u8;
         Self { op, requests }

@@ -16,7 +16,6 @@ use super::{
 };
 use crate::{
     coordinator::{Command, Ttl},
-    event,
     key::Key,
     notifications::{Topic, TopicKind},
     resp::{
@@ -215,9 +214,7 @@ pub(super) fn encode_results(
         |(
             Member { transaction, .. },
             Results {
-                reply,
-                messages,
-                events,
+                reply, messages, ..
             },
         )| {
             let protocol = transaction.caller.protocol;
@@ -241,17 +238,10 @@ pub(super) fn encode_results(
                 }),
                 _ => None,
             });
-            let events = events
-                .into_iter()
-                .map(|(key, name)| forward_replies::Event {
-                    key: key.bytes().clone(),
-                    name: name.into(),
-                });
             forward_replies::Result {
                 replies,
                 array,
                 messages: messages.collect(),
-                events: events.collect(),
             }
         },
     );
@@ -315,11 +305,7 @@ pub(super) fn decode_results(encoded: Bytes) -> Option<ForwardResults> {
                 replies.next().unwrap_or(Reply::NullArray)
             },
             messages: messages.collect(),
-            events: it
-                .events
-                .into_iter()
-                .filter_map(|it| Some((Key::new(it.key), event::named(&it.name)?)))
-                .collect(),
+            events: Vec::new(),
         }
     });
     Some(ForwardResults {

@@ -67,9 +67,7 @@ impl Requests {
             results = Box::pin(self.read_without_leases(&part)).await;
         }
         let Results {
-            reply,
-            messages,
-            events,
+            reply, messages, ..
         } = match results {
             Some(results) => results,
             // A node whose disk hangs could not end its leases, so other nodes would wait until they expire.
@@ -78,13 +76,6 @@ impl Requests {
                 Err(timeout) => Unfinished::Refused(timeout.into()).results(),
             },
         };
-        // Only a sequencer of an older release returns events.
-        for (key, event) in events {
-            self.route
-                .guard
-                .notifications
-                .publish_events(&key, None, [event]);
-        }
         pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
         reply
     }

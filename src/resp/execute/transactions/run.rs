@@ -47,17 +47,7 @@ impl Results {
             ChannelCommand::Publish(channel, payload) => channel.name.len() + payload.len(),
             _ => 0,
         };
-        let events = self
-            .events
-            .iter()
-            .map(|(key, event)| key.bytes().len() + event.len());
-        self.reply.encoded_bytes()
-            + self
-                .messages
-                .iter()
-                .map(of_message)
-                .chain(events)
-                .sum::<usize>()
+        self.reply.encoded_bytes() + self.messages.iter().map(of_message).sum::<usize>()
     }
 }
 

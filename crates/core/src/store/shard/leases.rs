@@ -13,8 +13,6 @@ use crate::{
     version::{Stamp, Version},
 };
 
-/// How long the leases of a holder without intents last, in milliseconds.
-const PER_KEY_MILLIS: u32 = 500;
 /// No lease lasts longer after the last request of its holder, in milliseconds.
 const MILLIS_MAX: u32 = 60_000;
 /// A claim ends this long after the last request of its transaction, in milliseconds.
@@ -30,18 +28,13 @@ const LEASES_MAX: usize = 1 << 17;
 pub struct Holder {
     /// A version that the coordinator has created for the attempt.
     pub id: Version,
-    /// How long its leases last after its last request, in milliseconds. 0 for a transaction that stores its keys one by
-    /// one, as in a cluster with older members. Its leases do not stop plain writes.
+    /// How long its leases last after its last request, in milliseconds. 0 in a release that only ends reservations.
     pub millis: u32,
     /// If the transaction has lost earlier attempts, the raw stamp of the first one. Otherwise 0.
     pub waiting_since: u64,
 }
 
 impl Holder {
-    pub const fn uses_intents(self) -> bool {
-        self.millis > 0
-    }
-
     /// The first attempt of a transaction that has lost attempts.
     fn age(self) -> Option<Version> {
         (self.waiting_since > 0)
@@ -86,10 +79,7 @@ impl Leases {
         holder: Holder,
         now_millis: u64,
     ) -> bool {
-        let millis = match holder.millis {
-            0 => PER_KEY_MILLIS,
-            millis => millis.min(MILLIS_MAX),
-        };
+        let millis = holder.millis.min(MILLIS_MAX);
         self.until_millis
             .insert(holder.id, now_millis + u64::from(millis));
         if let Some(age) = holder.age()
@@ -147,7 +137,7 @@ impl Leases {
         holder: Holder,
         now_millis: u64,
     ) -> bool {
-        if holder.uses_intents() && holder.age().is_none() {
+        if holder.millis > 0 && holder.age().is_none() {
             self.end_claim(position, holder.id.writer);
         }
         match self.find(position, now_millis) {
@@ -176,8 +166,7 @@ impl Leases {
         };
         if matches!(state, State::Yielded(_)) {
             self.keys.remove(&position);
-        } else if holder.uses_intents() && holder.id.writer == version.writer && holder.id < version
-        {
+        } else if holder.id.writer == version.writer && holder.id < version {
             let done = Holder {
                 waiting_since: 0,
                 ..holder
@@ -186,7 +175,7 @@ impl Leases {
         }
     }
 
-    /// Whether an update of the key may start. `holder` is set if the update belongs to a transaction.
+    /// Whether an update or a plain write of the key may start. `holder` is set if the update belongs to a transaction.
     #[inline]
     pub(in crate::store) fn admit(
         &mut self,
@@ -194,26 +183,20 @@ impl Leases {
         holder: Option<Version>,
         now_millis: u64,
     ) -> bool {
-        self.keys.is_empty() || self.admit_if(position, now_millis, &|it| Some(it.id) == holder)
-    }
-
-    /// Whether a client's Set or Delete may change the key.
-    #[inline]
-    pub(in crate::store) fn admit_write(&mut self, position: Position, now_millis: u64) -> bool {
-        self.keys.is_empty() || self.admit_if(position, now_millis, &|it| !it.uses_intents())
+        self.keys.is_empty() || self.admit_if_leased(position, holder, now_millis)
     }
 
     #[inline(never)]
-    fn admit_if(
+    fn admit_if_leased(
         &mut self,
         position: Position,
+        holder: Option<Version>,
         now_millis: u64,
-        permits: &dyn Fn(Holder) -> bool,
     ) -> bool {
         match self.find(position, now_millis) {
             // This try can still fail at another owner.
             Some((_, State::Yielded(_))) => {}
-            Some((holder, state)) if !permits(*holder) => {
+            Some((other, state)) if Some(other.id) != holder => {
                 *state = State::Awaited;
                 return false;
             }

@@ -235,8 +235,6 @@ impl Coordinator {
             Kind::Sequence(forwarded) => {
                 return self.receive_transactions(*forwarded, operation.token, operation.trace);
             }
-            Kind::Turn(turn) if turn.is_over => {}
-            Kind::Turn(turn) => self.report((turn.reply_to, operation.token), Vec::new()),
             Kind::Write { .. }
             | Kind::Read { .. }
             | Kind::Reads { .. }

@@ -38,9 +38,7 @@ const LENGTH: u8 = 2;
 const BATCH_OPERATIONS: u8 = 4;
 /// Field numbers of some kinds in `Operation`.
 const WRITE: u8 = 6;
-const OLDER_PATCH: u8 = 10;
 const LARGE_WRITE: u8 = 11;
-const TURN: u8 = 12;
 const READS: u8 = 13;
 const NOTE_QUERY: u8 = 14;
 const BASED_WRITE: u8 = 15;
@@ -174,7 +172,6 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             let kind = match (substitute, record.value()) {
                 _ if is_delta || base.is_some() => BASED_WRITE,
                 (None, Some(Value::Flat { .. }) | None) => WRITE,
-                (Some(Substitute::OlderPatch), _) => OLDER_PATCH,
                 _ => LARGE_WRITE,
             };
             let mut record = encode_record(match substitute {
@@ -212,7 +209,6 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
                     end.begin(6, FIXED);
                     end.put(&source.0.to_le_bytes());
                 }
-                Some(Substitute::OlderPatch) => end.version(5, Version::default()),
                 None => {}
             }
             match origin {
@@ -303,11 +299,6 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
         Kind::Sequence(forwarded) => {
             let message = proposals::encode_forward(*forwarded);
             begin(SEQUENCE, message.encoded_len(), out);
-            message.encode_raw(out);
-        }
-        Kind::Turn(turn) => {
-            let message = updates::encode_turn(&turn);
-            begin(TURN, message.encoded_len(), out);
             message.encode_raw(out);
         }
         Kind::UpdateResults(updated) => {
@@ -466,12 +457,8 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         Kind::Updates(Box::new(updates::decode(updates.decode()?, now)?))
     } else if let Some(updated) = fields.message(9)? {
         Kind::UpdateResults(Box::new(updates::decode_results(updated.decode()?)?))
-    } else if let Some(patch) = fields.message(OLDER_PATCH)? {
-        read_write(patch, OLDER_PATCH)?
     } else if let Some(write) = fields.message(LARGE_WRITE)? {
         read_write(write, LARGE_WRITE)?
-    } else if let Some(turn) = fields.message(TURN)? {
-        Kind::Turn(Box::new(updates::decode_turn(turn.decode()?)))
     } else if let Some(reads) = fields.message(READS)? {
         read_reads(reads)?
     } else if let Some(query) = fields.message(NOTE_QUERY)? {
@@ -537,7 +524,6 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
     record.end()?;
     let substitute = match (kind, base, source) {
         (WRITE | LARGE_WRITE | BASED_WRITE, None, None) => None,
-        (OLDER_PATCH, Some(_), None) => Some(Substitute::OlderPatch),
         (LARGE_WRITE | BASED_WRITE, Some(base), None) => {
             let changes = std::mem::take(&mut message.value);
             let patch = Patch { base, changes };

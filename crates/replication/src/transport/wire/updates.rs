@@ -17,7 +17,7 @@ use crate::{
     clock::Monotonic,
     collections,
     key::Key,
-    operation::{ForwardedUpdates, QueuedUpdate, TurnRequest, UpdateResults},
+    operation::{ForwardedUpdates, QueuedUpdate, UpdateResults},
     store::{Body, Record, Value},
     update::{
         Change, Condition, Expiry, NotUpdated, StagedPart, UnchangedReason, Update, UpdateError,
@@ -127,24 +127,6 @@ fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, M
         omits_before: update.omits_before,
         continues: update.continues.map(decode_ballot),
     })
-}
-
-pub(super) fn encode_turn(turn: &TurnRequest) -> peer::Turn {
-    peer::Turn {
-        key: turn.key.bytes().clone(),
-        asker: turn.reply_to.0,
-        id: Some(encode_ballot(turn.id)),
-        over: turn.is_over,
-    }
-}
-
-pub(super) fn decode_turn(turn: peer::Turn) -> TurnRequest {
-    TurnRequest {
-        key: Key::new(turn.key),
-        reply_to: NodeId(turn.asker),
-        id: turn.id.map(decode_ballot).unwrap_or_default(),
-        is_over: turn.over,
-    }
 }
 
 pub(super) fn encode_results(updated: UpdateResults) -> peer::Updated {
