@@ -66,7 +66,7 @@ pub(super) type UpdateReplies = Result<Vec<Result<UpdateOutcome, UpdateError>>, 
 
 /// Extracts an owner's reply to a write. A reply of another type counts as a broken link, because the owner may or may
 /// not have stored the record.
-pub(super) fn to_write(reply: OperationReply) -> WriteReply {
+fn to_write(reply: OperationReply) -> WriteReply {
     match reply {
         OperationReply::Write(reply) => reply,
         OperationReply::Failed(failure) => WriteReply::Failed(failure),

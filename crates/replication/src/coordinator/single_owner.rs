@@ -11,17 +11,14 @@ use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
 use crate::{
     clock::{Monotonic, Now},
     coordinator::{
-        Attempt, Coordinator, PROMPT_RECORD,
-        exchange::{pending::Token, recorder::Recorder, to_write},
-        quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadTally, WriteTally},
+        Coordinator, PROMPT_RECORD,
+        exchange::{pending::Token, recorder::Recorder},
+        quorum::QuorumRule,
         request::{Command, CommandResult, Hit, RequestOptions},
         single_owner::local_reads::LocalReads,
     },
     key::{Key, Slot},
-    operation::{
-        Kind, Lease, Operation, OperationReply, Origin, OwnUpdate, Projection, ReadReply,
-        RecordReply, WriteReply,
-    },
+    operation::{Kind, Operation, OwnUpdate, Projection, ReadReply, RecordReply},
     ring::slot::{SlotConfiguration, Vote},
     store::{Applied, Body, Edit, Record, Value},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
@@ -338,28 +335,6 @@ impl Coordinator {
         })
     }
 
-    /// Stores a client's record. Returns `None` if the write needs the general path.
-    pub(super) fn set_at(
-        &self,
-        local: SingleOwnerSlot,
-        key: &Key,
-        record: Record,
-        options: RequestOptions,
-    ) -> Option<CommandResult> {
-        let version = record.version;
-        // The general path may restamp the record, so a failure must leave nothing stored.
-        let _changes_blocked = self.map.snapshot.block_changes();
-        match self.write_at(local, key, (record, Origin::Proposal), options)? {
-            WriteReply::Stored { replaced, vote } if is_complete(vote) => Some(CommandResult {
-                found: replaced,
-                version: Some(version),
-                stored: 1,
-                ..CommandResult::default()
-            }),
-            _ => None,
-        }
-    }
-
     /// Reads a key. Returns `None` if the read needs the general path.
     pub(super) fn read_at(
         &self,
@@ -368,7 +343,7 @@ impl Coordinator {
         projection: Projection,
         options: RequestOptions,
     ) -> Option<CommandResult> {
-        match self.lookup_at(local, key, (projection, None, None), options)? {
+        match self.lookup_at(local, key, projection, options)? {
             ReadReply::Holds {
                 held: RecordReply::Whole(record),
                 vote,
@@ -399,37 +374,6 @@ impl Coordinator {
         }
     }
 
-    /// Executes the prepare round of an update, in which owners promise to store nothing below a version. Returns
-    /// `None` if it needs an exchange.
-    pub(super) fn prepare_as_single_owner(
-        &self,
-        attempt: Attempt<'_>,
-        requirement: QuorumRequirement,
-    ) -> Option<ReadTally> {
-        let local = self.single_owner_slot_of(attempt)?;
-        let read = (Projection::Record, attempt.ballot.copied(), attempt.lease);
-        let reply = self.lookup_at(local, attempt.key, read, attempt.options)?;
-        let mut tally = ReadTally::new(requirement);
-        tally.ask(0);
-        tally.record_reply(0, reply);
-        Some(tally)
-    }
-
-    /// Executes one attempt to store a record. Returns `None` if it needs an exchange.
-    pub(super) fn attempt_write_as_single_owner(
-        &self,
-        attempt: Attempt<'_>,
-        (requirement, on_newer): (QuorumRequirement, OnNewer),
-        record: &Record,
-    ) -> Option<WriteTally> {
-        let local = self.single_owner_slot_of(attempt)?;
-        let write = (record.clone(), on_newer.origin());
-        let reply = self.write_at(local, attempt.key, write, attempt.options)?;
-        let mut tally = WriteTally::new(requirement, on_newer);
-        tally.record_reply(0, reply);
-        Some(tally)
-    }
-
     /// The slot of a key that only this node owns. Returns `None` if the key has other owners, or if the request is
     /// sampled or explained.
     pub(super) fn single_owner_slot(
@@ -458,29 +402,11 @@ impl Coordinator {
         })
     }
 
-    /// The slot of an attempt, if only this node owns it. Returns `None` if the slot has other owners, or if the
-    /// request is sampled or explained.
-    fn single_owner_slot_of(&self, attempt: Attempt<'_>) -> Option<SingleOwnerSlot> {
-        let Attempt {
-            placement,
-            recorder,
-            ..
-        } = attempt;
-        let is_single_owner = placement.configuration.single_owner() == Some(self.own);
-        let has_receipts =
-            attempt.receipts.is_some() || attempt.ballot.is_some_and(|it| it.is_ballot());
-        (is_single_owner && !has_receipts && !recorder.is_on()).then(|| SingleOwnerSlot {
-            slot: placement.slot,
-            configuration: placement.configuration.id(),
-            now: self.clock.now(),
-        })
-    }
-
     fn lookup_at(
         &self,
         local: SingleOwnerSlot,
         key: &Key,
-        (projection, ballot, lease): (Projection, Option<Version>, Option<&Lease>),
+        projection: Projection,
         options: RequestOptions,
     ) -> Option<ReadReply> {
         let kind = Kind::Read {
@@ -489,55 +415,22 @@ impl Coordinator {
             is_explained: false,
             is_peek: options.detail.is_peek(),
             avoids_transactions: false,
-            ballot,
+            ballot: None,
             wants_receipts: false,
             function: None,
-            lease: lease.copied().map(Box::new),
+            lease: None,
         };
-        self.execute_as_single_owner(local, options, kind)
-            .map(OperationReply::into_read)
-    }
-
-    fn write_at(
-        &self,
-        local: SingleOwnerSlot,
-        key: &Key,
-        (record, origin): (Record, Origin),
-        options: RequestOptions,
-    ) -> Option<WriteReply> {
-        let kind = Kind::Write {
-            key: key.clone(),
-            record,
-            origin,
-            substitute: None,
-            receipts: None,
-            base: None,
-        };
-        self.execute_as_single_owner(local, options, kind)
-            .map(to_write)
-    }
-
-    fn execute_as_single_owner(
-        &self,
-        local: SingleOwnerSlot,
-        options: RequestOptions,
-        kind: Kind,
-    ) -> Option<OperationReply> {
-        let SingleOwnerSlot {
-            slot,
-            configuration,
-            now,
-        } = local;
         let operation = Operation {
             token: Token::NONE.raw(),
-            slot,
-            configuration,
+            slot: local.slot,
+            configuration: local.configuration,
             deadline: options.deadline,
             trace: None,
             kind,
         };
-        let reply = self.transport.execute_own(&operation, now)?;
-        Some(self.in_flight.check_drift(reply, || now.wall_millis))
+        let reply = self.transport.execute_own(&operation, local.now)?;
+        let reply = self.in_flight.check_drift(reply, || local.now.wall_millis);
+        Some(reply.into_read())
     }
 }
 

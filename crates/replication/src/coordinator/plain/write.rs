@@ -131,12 +131,6 @@ impl Coordinator {
         mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
-        if let Some(local) = self.single_owner_slot(key, recorder)
-            && self.staging.large_tree(&record).is_none()
-            && let Some(done) = self.set_at(local, key, record.clone(), options)
-        {
-            return Ok(done);
-        }
         let (mut attempts, mut restamps, mut waits) = (0, 0, 0);
         let (mut may_be_applied, mut found, mut substitute) = (false, false, None);
         loop {
@@ -360,11 +354,6 @@ impl Coordinator {
             if self.wal.is_enabled() {
                 _logged = Box::pin(self.log_ahead(attempt, tree)).await;
             }
-        }
-        if let Some(tally) =
-            self.attempt_write_as_single_owner(attempt, (requirement, on_newer), record)
-        {
-            return Ok(AttemptResult::of(&tally, Some(tally.outcome())));
         }
         let handle = self.begin_write(attempt, (requirement, on_newer), record)?;
         let result = loop {

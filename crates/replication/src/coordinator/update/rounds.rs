@@ -520,9 +520,6 @@ impl Coordinator {
         requirement: QuorumRequirement,
         wanted: Projection,
     ) -> Result<PrepareResult, UpdateError> {
-        if let Some(tally) = self.prepare_as_single_owner(attempt, requirement) {
-            return prepare_result(&tally, None, WakeReason::Actionable);
-        }
         let mut tally = ReadTally::new(requirement);
         for (position, owner) in
             (0..requirement.owners).zip(attempt.placement.configuration.owners())
