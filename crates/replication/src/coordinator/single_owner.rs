@@ -20,7 +20,7 @@ use crate::{
     key::{Key, Slot},
     operation::{Kind, Operation, OwnUpdate, Projection, ReadReply, RecordReply},
     ring::slot::{SlotConfiguration, Vote},
-    store::{Applied, Body, Edit, Record, Value},
+    store::{Applied, Body, Edit, Record},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
@@ -242,17 +242,6 @@ impl SingleOwner<'_> {
             .store
             .edit(key, edit)
             .then(|| self.note_key(key))
-    }
-
-    /// Replaces a small value by one of the same size, which `change` computes under a lock of the store. Returns `None`
-    /// without a change if the key needs [`Self::update`].
-    pub fn rewrite(&self, key: &Key, change: impl FnOnce(&[u8]) -> Option<Value>) -> Option<()> {
-        let coordinator = self.coordinator;
-        let version = || coordinator.version_at(self.now.wall_millis);
-        (self.owns(key) && coordinator.store.rewrite(key, version, change)).then(|| {
-            self.writes.set(self.writes.get() + 1);
-            self.note_key(key);
-        })
     }
 
     pub(super) const fn wall_millis(&self) -> u64 {

@@ -7,7 +7,6 @@ use crate::{
         CommandResult, Coordinator, SingleOwner,
         transaction::{Dependency, KeyRead, Observed, TransactionKey},
     },
-    intent::Content,
     key::Key,
     store::{LocalKey, Lookup, NotCommitted},
     version::Version,
@@ -56,26 +55,6 @@ impl SingleOwner<'_> {
             ..Observed::default()
         };
         Some((observed, hit))
-    }
-
-    /// Stores values of different keys without reading them, all or none. Returns `None` if that needs a transaction.
-    pub fn overwrite(&self, values: &[(Key, Content)]) -> Option<()> {
-        let version = self.coordinator.version_at(self.wall_millis());
-        if self.is_ahead(version) || !values.iter().all(|(key, _)| self.owns(key)) {
-            return None;
-        }
-        let local = values.iter().map(|(key, content)| LocalKey {
-            key,
-            newest: None,
-            change: Some(Some(content)),
-            keeps_expiry: false,
-        });
-        self.coordinator
-            .store
-            .commit(&Vec::from_iter(local), version, None)
-            .ok()?;
-        values.iter().for_each(|(key, _)| self.note_key(key));
-        Some(())
     }
 
     /// Stores all changes or none, if all keys are still as they were read. Returns their version. `holder` is set if the
