@@ -374,5 +374,7 @@ fn http2() -> http2::Builder<TokioExecutor> {
     http2
 }
 
+// Builds without debug assertions lack `test_nodes`.
 #[cfg(test)]
+#[cfg(debug_assertions)]
 mod tests;

@@ -31,6 +31,8 @@ pub mod repair;
 pub mod replica;
 pub mod slot_copy;
 pub mod staging;
+// The tests of the peer service use it too. With a Cargo feature, `cargo test` and `cargo build` could not share their crates.
+#[cfg(any(test, debug_assertions))]
 pub mod test_nodes;
 pub mod transport;
 pub mod wal;
