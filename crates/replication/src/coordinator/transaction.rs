@@ -35,20 +35,16 @@ use crate::{
     intent::Content,
     key::Key,
     operation::Lease,
-    store::{Holder, OwnCopy, Record},
+    store::{
+        Holder, OwnCopy, Record,
+        lease_times::{LEASE_DOUBLINGS_MAX, LEASE_MILLIS, LEASE_RENEWAL},
+    },
     telemetry::traces::{KeyValue, Span, SpanKind, SpanScope},
     update::{NotUpdated, UpdateError},
     version::Version,
     workers::yield_to_ready_tasks,
 };
 
-/// How long the leases of a first attempt last after its last request to an owner, in milliseconds. This is also how long a
-/// failed coordinator blocks its keys. It doubles after each slow attempt that has lost a key, up to
-/// `LEASE_DOUBLINGS_MAX` times.
-const LEASE_MILLIS: u32 = 200;
-const LEASE_DOUBLINGS_MAX: u32 = 5;
-pub(super) const LEASE_MAX: Duration =
-    Duration::from_millis((LEASE_MILLIS as u64) << LEASE_DOUBLINGS_MAX);
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;
 const WAVE_BYTES_MAX: usize = 4 << 20;
@@ -287,10 +283,7 @@ impl<'a> Transaction<'a> {
                 return std::future::pending().await;
             }
             loop {
-                coordinator
-                    .clock
-                    .sleep(Duration::from_millis((LEASE_MILLIS / 4).into()))
-                    .await;
+                coordinator.clock.sleep(LEASE_RENEWAL).await;
                 keys.iter()
                     .for_each(|key| coordinator.send_lease(key, lease));
             }

@@ -9,17 +9,13 @@
 use std::collections::BTreeMap;
 
 use crate::{
-    store::entry::Position,
+    store::{
+        entry::Position,
+        lease_times::{CLAIM_MILLIS, GRANTED_MILLIS_MAX, YIELD_TO_WRITE_MILLIS},
+    },
     version::{Stamp, Version},
 };
 
-/// No lease lasts longer after the last request of its holder, in milliseconds.
-const MILLIS_MAX: u32 = 60_000;
-/// A claim ends this long after the last request of its transaction, in milliseconds.
-const CLAIM_MILLIS: u64 = 50;
-/// If an update or a plain write has waited, no node gets the lease until the key has a new record, for at most this time.
-/// Otherwise the transactions of several nodes would pass the lease on between two of its tries.
-const YIELD_TO_WRITE_MILLIS: u64 = 20;
 /// Maximum number of leases per shard, and of claims. Further ones are granted, but not recorded.
 const LEASES_MAX: usize = 1 << 17;
 
@@ -79,7 +75,7 @@ impl Leases {
         holder: Holder,
         now_millis: u64,
     ) -> bool {
-        let millis = holder.millis.min(MILLIS_MAX);
+        let millis = holder.millis.min(GRANTED_MILLIS_MAX);
         self.until_millis
             .insert(holder.id, now_millis + u64::from(millis));
         if let Some(age) = holder.age()

@@ -3,15 +3,9 @@
 use crate::{
     clock::Monotonic,
     coordinator::{Coordinator, request::RequestOptions},
+    store::lease_times::{LEASE_PAUSE, TRANSACTION_WAIT},
 };
 
-/// Pause before the next try if a transaction holds the lease of the key. The pause does not grow.
-///
-/// After a transaction has released a lease, owners keep the key free for a few milliseconds, so that waiting updates can
-/// run. A longer pause would miss that time.
-pub(in crate::coordinator) const LEASE_PAUSE: Monotonic = Monotonic::from_millis(1);
-/// The time by which a read or a write may exceed its deadline while it waits for a transaction.
-const TRANSACTION_WAIT: Monotonic = Monotonic::from_secs(5);
 /// The pause of a waiting request grows by `LEASE_PAUSE` after this many pauses.
 const PAUSES_PER_STEP: u32 = 16;
 /// Pause before a delete or an update is tried again while an owner's tombstones are at their limit.

@@ -6,7 +6,6 @@ use super::{Setback, Transaction};
 use crate::{
     coordinator::{
         Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
-        plain::pauses::LEASE_PAUSE,
         quorum::{Newest, OnNewer, WriteOutcome},
         update::rounds::PrepareResult,
     },
@@ -14,7 +13,7 @@ use crate::{
     key::Key,
     operation::{Lease, Projection, Substitute},
     receipts::ReceiptList,
-    store::{Holder, Record},
+    store::{Holder, Record, lease_times::LEASE_PAUSE},
     update::{NotUpdated, Update, UpdateError},
     version::Version,
 };

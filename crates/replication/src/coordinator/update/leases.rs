@@ -1,15 +1,11 @@
 //! Renews and ends leases and reservations, without waiting for the owners.
 
 use crate::{
-    clock::Monotonic,
     coordinator::{Coordinator, exchange::pending::Token},
     key::Key,
     operation::{Kind, Lease, Operation, Projection},
-    store::Holder,
+    store::{Holder, lease_times::LEASE_MESSAGE_TIMEOUT},
 };
-
-/// Owners drop a message about a lease after this time. It is half the time after which they let a lease expire.
-const MESSAGE_TIMEOUT: Monotonic = Monotonic::from_millis(250);
 
 impl Coordinator {
     /// Ends the reservations of an update that gives up. Otherwise, while one owner is unavailable, they would block the key
@@ -50,7 +46,7 @@ impl Coordinator {
             token: Token::NONE.raw(),
             slot: placement.slot,
             configuration: placement.configuration.id(),
-            deadline: now.monotonic + MESSAGE_TIMEOUT,
+            deadline: now.monotonic + LEASE_MESSAGE_TIMEOUT,
             trace: None,
             kind: Kind::Read {
                 key: key.clone(),

@@ -30,14 +30,11 @@ use crate::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, UNKNOWN,
             Unavailable, UpdateReply,
         },
-        update::{
-            request::UpdateRequest,
-            rounds::{LEASE_PATIENCE, Tries},
-        },
+        update::{request::UpdateRequest, rounds::Tries},
     },
     key::Key,
     operation::QueuedUpdate,
-    store::Body,
+    store::{Body, lease_times::LEASE_PATIENCE},
     sync::{Mutex, lock},
     telemetry::traces::{Span, SpanKind, SpanScope},
     update::{

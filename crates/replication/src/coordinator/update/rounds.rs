@@ -25,7 +25,6 @@ use crate::{
         },
         explanation::Purpose,
         plain::{
-            pauses::LEASE_PAUSE,
             preference::Preference,
             read::{ReadPlan, ReadSummary, SettlePolicy},
         },
@@ -39,7 +38,10 @@ use crate::{
     key::Key,
     operation::{Failure, Lease, Origin, Projection},
     receipts::ReceiptList,
-    store::{Body, Lookup, Record},
+    store::{
+        Body, Lookup, Record,
+        lease_times::{LEASE_PATIENCE, LEASE_PAUSE},
+    },
     telemetry::traces::SpanScope,
     transport::LinkState,
     update::{NotUpdated, State, Update, UpdateError, UpdateOutcome},
@@ -50,9 +52,7 @@ use crate::{
 /// follows after this pause, plus jitter. The pause doubles with each further try, at most `PAUSE_DOUBLINGS_MAX` times.
 const RETRY_PAUSE: Monotonic = Monotonic::from_millis(2);
 const PAUSE_DOUBLINGS_MAX: u32 = 4;
-/// After this wait for a lease, the executor returns the updates that certainly had no effect to their origin. It is shorter
-/// than the origin's patience, so their outcome stays known however long the transaction takes.
-pub(super) const LEASE_PATIENCE: Monotonic = Monotonic::from_millis(100);
+
 /// How often updates are tried.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(in crate::coordinator) enum Tries {
