@@ -32,7 +32,7 @@ pub(super) struct Draft {
 }
 
 impl Coordinator {
-    /// Whether this node and any one peer can decide updates of a slot. All members must support proposals.
+    /// Whether this node and any one peer can decide updates of a slot.
     ///
     /// A new owner would refuse each proposal, and get its record only as a hint.
     #[inline]
