@@ -248,7 +248,9 @@ LOAD ?=
 # Accepts exit code 1, which means that a goal is missed. Keeps other exit codes.
 OR_MISSED = || { code=$$?; [ $$code = 1 ] || (exit $$code); }
 bench-load: build ## Compare clusters with Redis, Valkey, memcached, etcd and a minimal server, and write bench/RESULTS.md (LOAD="--quick")
-	$(CARGO) run --release --locked --package shard-cache-bench-load --bin shard-cache-bench-load -- $(LOAD)
+	PYTHONPATH=bench:tests:tests/redis $(PYTHON) -B -m unittest --quiet comparison.tests
+	$(CARGO) build --release --locked --package shard-cache-bench-driver
+	$(PYTHON) bench/compare-systems $(LOAD)
 	$(if $(findstring --only,$(LOAD)),,{ $(PYTHON) bench/cluster $(or $(filter --quick,$(LOAD)),--write) $(OR_MISSED); } $(OR_SKIPPED))
 
 CLUSTER ?= --write

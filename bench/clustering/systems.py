@@ -116,9 +116,12 @@ def cluster(binary: str, machines: Sequence[Machine]) -> Iterator[System]:
 
 
 @contextlib.contextmanager
-def valkey(machines: Sequence[Machine]) -> Iterator[System]:
-    """A primary on the first machine, and a synchronised replica on each other one. All clients use the primary."""
-    program = servers.Redis("valkey")
+def valkey(machines: Sequence[Machine], peer: str = "valkey") -> Iterator[System]:
+    """A primary on the first machine, and a synchronised replica on each other one. All clients use the primary.
+
+    `peer` is one of `servers.PEERS`.
+    """
+    program = servers.Redis(peer)
     with contextlib.ExitStack() as stack:
         started: list[Route] = []
         for machine in machines:

@@ -94,7 +94,7 @@ fn own_time() -> Duration {
 }
 
 /// The CPU time that a process has used so far.
-pub fn cpu_time_of(pid: u32) -> Option<Duration> {
+fn cpu_time_of(pid: u32) -> Option<Duration> {
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
     let ticks = ticks(&stat)?;
     let per_second = rustix::param::clock_ticks_per_second().max(1);

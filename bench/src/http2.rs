@@ -45,7 +45,7 @@ const ABANDONED_MAX: usize = 16 * 1024;
 const PREFIX_BYTES: usize = 5;
 
 /// Begins a session that calls `service` at the server with this `host:port`.
-pub(crate) fn handshake(
+pub fn handshake(
     service: impl Service + 'static,
     socket: Socket,
     authority: &str,

@@ -30,7 +30,6 @@ mod error;
 mod http2;
 mod load_loop;
 mod operation;
-mod other_systems;
 mod plan;
 mod recorder;
 mod report;
@@ -43,12 +42,22 @@ mod wire;
 mod worker;
 mod workload;
 
-pub use cpu::cpu_time_of;
 pub use credentials::Credentials;
 pub use error::{BenchError, PlanError};
-pub use plan::{Distribution, Generator, LoadLoop, Mix, Plan, SizeRange, System, VALUE_BYTES_MAX};
+pub use plan::{Distribution, Generator, LoadLoop, Mix, Plan, SizeRange, VALUE_BYTES_MAX};
 pub use report::{
     Cpu, FailureKind, Failures, IntervalStats, Latency, Operations, Report, ServerCpu,
 };
-pub use run::{Progress, run};
+pub use run::{Progress, run, run_with};
 pub use threshold::{Threshold, ThresholdError};
+
+/// What another protocol needs for [`run_with`]. `bench/driver` has those of other systems.
+pub mod protocol {
+    pub use crate::{
+        http2::handshake as grpc_handshake,
+        operation::{Completed, FailureCause, Kind, Operation, Outcome, ResponseKind, Ticket},
+        service::{Field, Fields, Service, put_bytes, put_head, put_number},
+        value::{Keys, write as write_value},
+        wire::{Disconnect, Handshake, Protocol, ReadWrite, Session, Socket},
+    };
+}

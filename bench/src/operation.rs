@@ -9,34 +9,34 @@ use tonic::Code;
 const REASON_BYTES_MAX: usize = 40;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Kind {
+pub enum Kind {
     Read,
     Write,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Operation {
-    pub(crate) kind: Kind,
-    pub(crate) key: u64,
+pub struct Operation {
+    pub kind: Kind,
+    pub key: u64,
     /// Sequence number of a write, unique within a run.
-    pub(crate) sequence: u64,
+    pub sequence: u64,
     /// Size of the value of a write. 0 for a read.
-    pub(crate) value_bytes: u32,
+    pub value_bytes: u32,
 }
 
 /// Identifies an outstanding request on its connection. Reused after the request has ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Ticket(pub(crate) u32);
+pub struct Ticket(pub u32);
 
 #[derive(Debug)]
-pub(crate) struct Completed {
-    pub(crate) ticket: Ticket,
-    pub(crate) ended: Outcome,
+pub struct Completed {
+    pub ticket: Ticket,
+    pub ended: Outcome,
 }
 
 /// The result of an answered request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum ResponseKind {
+pub enum ResponseKind {
     Hit,
     Miss,
     Stored,
@@ -46,7 +46,7 @@ pub(crate) enum ResponseKind {
 
 /// The outcome of a request: answered, failed or unknown.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Outcome {
+pub enum Outcome {
     Ok(ResponseKind),
     /// The request was certainly not applied.
     Failed(FailureCause),
@@ -55,7 +55,7 @@ pub(crate) enum Outcome {
 }
 
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub(crate) struct FailureCause {
+pub struct FailureCause {
     /// The gRPC code, or `UNREACHABLE` or `NOT_SENT` if no request was sent.
     pub(crate) code: &'static str,
     pub(crate) reason: Cow<'static, str>,
@@ -65,7 +65,7 @@ impl FailureCause {
     /// The `reason` of a request that an overloaded node rejected (load shedding).
     pub(crate) const SHED: &'static str = "shed";
 
-    pub(crate) const fn new(code: &'static str, reason: &'static str) -> Self {
+    pub const fn new(code: &'static str, reason: &'static str) -> Self {
         Self {
             code,
             reason: Cow::Borrowed(reason),

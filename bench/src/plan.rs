@@ -32,25 +32,6 @@ pub enum Generator {
     Client,
 }
 
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum System {
-    /// shard-cache, or another server with the same gRPC service.
-    #[default]
-    ShardCache,
-    /// etcd: puts and linearizable reads. etcd, Redis and memcached always use the built-in minimal clients, whatever
-    /// `Plan::generator` is.
-    Etcd,
-    /// Redis: GET, and SET followed by WAIT if `replicas` is not 0.
-    Redis {
-        /// Number of replicas that must acknowledge a write.
-        replicas: u32,
-        /// Whether writes are HSET of one field instead of SET.
-        hashes: bool,
-    },
-    /// memcached with its text protocol.
-    Memcached,
-}
-
 #[derive(Clone, Copy, PartialEq, Debug)]
 pub enum Mix {
     Get,
@@ -125,7 +106,6 @@ pub struct SizeRange {
 pub struct Plan {
     /// Nodes as `host:port`. Connections are spread evenly over them.
     pub endpoints: Vec<String>,
-    pub system: System,
     pub generator: Generator,
     pub mix: Mix,
     /// Whether to send each request directly to the highest-ranked owner of its key. With [`Generator::Wire`], each
@@ -165,7 +145,6 @@ impl Default for Plan {
     fn default() -> Self {
         Self {
             endpoints: vec!["localhost:8080".to_owned()],
-            system: System::default(),
             generator: Generator::default(),
             mix: Mix::Set,
             to_owners: false,
@@ -283,7 +262,7 @@ impl Plan {
             .unwrap_or(self.connections * self.outstanding)
     }
 
-    pub(crate) fn keys(&self) -> Keys {
+    pub fn keys(&self) -> Keys {
         let prefix = match self.mix {
             Mix::Add => Keys::OF_COUNTERS,
             _ => Keys::PREFIX,

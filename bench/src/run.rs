@@ -23,8 +23,7 @@ use crate::{
     error::{BenchError, PlanError},
     http2,
     load_loop::Schedule,
-    other_systems::{Etcd, LineConnection, Memcached, Redis},
-    plan::{self, Distribution, Generator, LoadLoop, Plan, System},
+    plan::{self, Distribution, Generator, LoadLoop, Plan},
     report::{IntervalStats, Report},
     service::Cache,
     wire::{self, Connector, Protocol},
@@ -90,16 +89,26 @@ fn boxed<'a, 'stop>(
     observer: &'a mut dyn FnMut(Progress<'_>),
     stop: &'a dyn Fn() -> LocalBoxFuture<'stop, ()>,
 ) -> LocalBoxFuture<'a, Result<Report, BenchError>> {
-    Box::pin(execute(plan, observer, async move || stop().await))
+    let protocol: Protocol = Rc::new(|socket, authority, plan| {
+        http2::handshake(Cache::new(plan), socket, authority, plan)
+    });
+    Box::pin(run_with(plan, protocol, observer, async move || {
+        stop().await
+    }))
 }
 
-async fn execute(
+/// Like [`run`], but the generator `wire` uses this protocol instead of the gRPC service of a node.
+///
+/// # Errors
+/// See [`run`].
+pub async fn run_with(
     plan: &Plan,
+    protocol: Protocol,
     observer: &mut dyn FnMut(Progress<'_>),
     stop: impl AsyncFn(),
 ) -> Result<Report, BenchError> {
     plan.check()?;
-    let targets = reach(plan).await?;
+    let targets = reach(plan, &protocol).await?;
     let mut unloaded = 0;
     if plan.load {
         unloaded = load(plan, &targets, observer, &stop).await?;
@@ -115,7 +124,7 @@ async fn execute(
 }
 
 /// Resolves all endpoints. Fails unless at least one accepts a connection.
-async fn reach(plan: &Plan) -> Result<Vec<Target>, BenchError> {
+async fn reach(plan: &Plan, protocol: &Protocol) -> Result<Vec<Target>, BenchError> {
     let mut targets = Vec::with_capacity(plan.endpoints.len());
     let mut causes = Vec::new();
     let mut reached = false;
@@ -142,7 +151,7 @@ async fn reach(plan: &Plan) -> Result<Vec<Target>, BenchError> {
             endpoint: endpoint.clone(),
             authority,
             connector,
-            protocol: protocol_of(plan),
+            protocol: Rc::clone(protocol),
             share: None,
         });
     }
@@ -218,34 +227,15 @@ fn workers(
         let target = targets[number % targets.len()].clone();
         let (shared, worker) = (Rc::clone(shared), worker_of(number));
         let of = plan.clone();
-        workers.push(match (plan.system, plan.generator) {
-            (System::ShardCache, Generator::Client) => {
-                Box::pin(client::drive(shared, worker, of, target.endpoint))
-            }
-            _ => {
+        workers.push(match plan.generator {
+            Generator::Client => Box::pin(client::drive(shared, worker, of, target.endpoint)),
+            Generator::Wire => {
                 let handshake = move |socket| (target.protocol)(socket, &target.authority, &of);
                 Box::pin(wire::drive(shared, worker, target.connector, handshake))
             }
         });
     }
     workers
-}
-
-fn protocol_of(plan: &Plan) -> Protocol {
-    match plan.system {
-        System::ShardCache => Rc::new(|socket, authority, plan| {
-            http2::handshake(Cache::new(plan), socket, authority, plan)
-        }),
-        System::Etcd => Rc::new(|socket, authority, plan| {
-            http2::handshake(Etcd::new(plan), socket, authority, plan)
-        }),
-        System::Redis { replicas, hashes } => Rc::new(move |socket, _, plan| {
-            LineConnection::open(Redis::new(plan, replicas, hashes), socket, plan)
-        }),
-        System::Memcached => {
-            Rc::new(|socket, _, plan| LineConnection::open(Memcached, socket, plan))
-        }
-    }
 }
 
 async fn finish(mut workers: WorkerFutures) -> Result<(), BenchError> {

@@ -12,7 +12,7 @@ use crate::{
 };
 
 /// A gRPC service with one method to read and one to write.
-pub(crate) trait Service {
+pub trait Service {
     /// Path of the method.
     fn path(&self, kind: Kind) -> &'static str;
     /// Appends the request's message.
@@ -103,21 +103,21 @@ impl Service for Cache {
     fn judge(&mut self, operation: &Operation, message: &[u8]) -> Option<ResponseKind> {
         let mut fields = Fields { bytes: message };
         match operation.kind {
-            Kind::Write if self.is_adding => match fields.next()? {
+            Kind::Write if self.is_adding => match fields.next_field()? {
                 (1, Field::Number(applied)) if applied != 0 => Some(ResponseKind::Stored),
                 (_, Field::Number(_) | Field::Bytes(_) | Field::Fixed) => None,
             },
             Kind::Write => {
                 let mut version = false;
                 while !fields.bytes.is_empty() {
-                    version |= matches!(fields.next()?, (1, Field::Bytes(_)));
+                    version |= matches!(fields.next_field()?, (1, Field::Bytes(_)));
                 }
                 version.then_some(ResponseKind::Stored)
             }
             Kind::Read => {
                 let (mut found, mut value) = (None, None);
                 while !fields.bytes.is_empty() {
-                    match fields.next()? {
+                    match fields.next_field()? {
                         (1, Field::Number(number)) => found = Some(number != 0),
                         (2 | 3, Field::Bytes(bytes)) => value = Some(bytes),
                         (_, Field::Number(_) | Field::Bytes(_) | Field::Fixed) => {}
@@ -141,19 +141,19 @@ const FIXED32: u8 = 5;
 const VARINT_OCTETS_MAX: usize = 10;
 
 /// Appends a varint field.
-pub(crate) fn put_number(field: u8, number: u64, out: &mut Vec<u8>) {
+pub fn put_number(field: u8, number: u64, out: &mut Vec<u8>) {
     out.push(field << 3 | VARINT);
     varint(number, out);
 }
 
 /// Appends a string, bytes or message field.
-pub(crate) fn put_bytes(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
+pub fn put_bytes(field: u8, bytes: &[u8], out: &mut Vec<u8>) {
     put_head(field, bytes.len(), out);
     out.extend_from_slice(bytes);
 }
 
 /// Appends the tag and length of a string, bytes or message field.
-pub(crate) fn put_head(field: u8, length: usize, out: &mut Vec<u8>) {
+pub fn put_head(field: u8, length: usize, out: &mut Vec<u8>) {
     out.push(field << 3 | BYTES);
     varint(length as u64, out);
 }
@@ -168,7 +168,7 @@ fn varint(mut number: u64, out: &mut Vec<u8>) {
 
 /// The value of a field.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Field<'a> {
+pub enum Field<'a> {
     Number(u64),
     Bytes(&'a [u8]),
     /// A fixed-size number. Its value is not decoded.
@@ -177,13 +177,13 @@ pub(crate) enum Field<'a> {
 
 /// Decodes a message field by field.
 #[derive(Debug)]
-pub(crate) struct Fields<'a> {
-    pub(crate) bytes: &'a [u8],
+pub struct Fields<'a> {
+    pub bytes: &'a [u8],
 }
 
 impl<'a> Fields<'a> {
     /// The next field with its number. `None` at the end of the message, or if the field is invalid.
-    pub(crate) fn next(&mut self) -> Option<(u64, Field<'a>)> {
+    pub fn next_field(&mut self) -> Option<(u64, Field<'a>)> {
         let tag = self.varint()?;
         let field = match (tag & 7) as u8 {
             VARINT => Field::Number(self.varint()?),

@@ -50,7 +50,7 @@ const fn mix(mut bits: u64) -> u64 {
 
 /// The keys of a run. Each is a prefix and a number, padded with zeros to the same size.
 #[derive(Clone, Debug)]
-pub(crate) struct Keys {
+pub struct Keys {
     template: Vec<u8>,
     /// The last encoded key.
     last: Vec<u8>,
@@ -81,7 +81,7 @@ impl Keys {
     }
 
     /// Encodes the key with this number.
-    pub(crate) fn key(&mut self, number: u64) -> &[u8] {
+    pub fn key(&mut self, number: u64) -> &[u8] {
         self.last.copy_from_slice(&self.template);
         let mut rest = number;
         for digit in self.last.iter_mut().rev() {
@@ -95,7 +95,7 @@ impl Keys {
     }
 
     /// The result of a read that returned this value for the key with this number.
-    pub(crate) fn judge(&mut self, number: u64, value: &[u8]) -> ResponseKind {
+    pub fn judge(&mut self, number: u64, value: &[u8]) -> ResponseKind {
         if !self.verify || verify(self.key(number), value) {
             ResponseKind::Hit
         } else {
@@ -105,7 +105,7 @@ impl Keys {
 }
 
 /// Appends the value for this key and sequence number, with a length of `bytes`.
-pub(crate) fn write(key: &[u8], sequence: u64, bytes: usize, out: &mut Vec<u8>) {
+pub fn write(key: &[u8], sequence: u64, bytes: usize, out: &mut Vec<u8>) {
     let hash = xxh3_64(key);
     if bytes < HEAD_BYTES {
         fill(seal(hash, 0, bytes), bytes, out);

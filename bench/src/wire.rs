@@ -28,7 +28,7 @@ use crate::{
 
 /// Why a session has ended.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub(crate) enum Disconnect {
+pub enum Disconnect {
     /// The connection is closed or broken.
     Closed,
     /// The server has violated the protocol in this way.
@@ -36,7 +36,7 @@ pub(crate) enum Disconnect {
 }
 
 /// The client side of a protocol on one connection.
-pub(crate) trait Session {
+pub trait Session {
     /// How many more requests the connection accepts now.
     fn room(&self) -> usize;
     /// Whether the connection accepts no further requests.
@@ -53,10 +53,10 @@ pub(crate) trait Session {
 }
 
 /// The handshake of a session.
-pub(crate) type Handshake = LocalBoxFuture<'static, io::Result<Box<dyn Session>>>;
+pub type Handshake = LocalBoxFuture<'static, io::Result<Box<dyn Session>>>;
 
 /// Begins a session on a new connection. The string is the server's `host:port`.
-pub(crate) type Protocol = Rc<dyn Fn(Socket, &str, &Plan) -> Handshake>;
+pub type Protocol = Rc<dyn Fn(Socket, &str, &Plan) -> Handshake>;
 
 /// Sends the requests of one connection (`worker`) until the run is over. Reconnects if the connection breaks.
 pub(crate) async fn drive(
@@ -118,9 +118,9 @@ impl Connector {
 }
 
 /// A connection with or without TLS.
-pub(crate) type Socket = Box<dyn ReadWrite>;
+pub type Socket = Box<dyn ReadWrite>;
 
-pub(crate) trait ReadWrite: AsyncRead + AsyncWrite + Unpin {}
+pub trait ReadWrite: AsyncRead + AsyncWrite + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Unpin> ReadWrite for T {}
 

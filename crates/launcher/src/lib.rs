@@ -1,4 +1,4 @@
-//! Starts nodes as local processes, for `shard-cache local`, the black-box tests, the chaos runs and the benchmarks.
+//! Starts nodes as local processes, for `shard-cache local`, the black-box tests and the chaos runs.
 //! These callers decide which nodes run, and what to check.
 //!
 //! - this module: ports, arguments of a node, and waiting for a condition.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use clap::{ArgAction, Args, ValueEnum, builder::StringValueParser};
 use shard_cache_bench::{
-    Credentials, Distribution, Generator, LoadLoop, Mix, Plan, Report, SizeRange, System, Threshold,
+    Credentials, Distribution, Generator, LoadLoop, Mix, Plan, Report, SizeRange, Threshold,
 };
 use shard_cache_client::Ttl;
 
@@ -190,7 +190,6 @@ impl BenchArguments {
         });
         let plan = Plan {
             endpoints: self.endpoints.clone(),
-            system: System::ShardCache,
             generator: match self.generator {
                 GeneratorKind::Wire => Generator::Wire,
                 GeneratorKind::Client => Generator::Client,

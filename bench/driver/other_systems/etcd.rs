@@ -1,10 +1,11 @@
 //! The key-value service of etcd: puts and linearizable reads of single keys.
 
-use crate::{
-    operation::{Kind, Operation, ResponseKind},
-    plan::Plan,
-    service::{Field, Fields, Service, put_bytes, put_head},
-    value::{self, Keys},
+use shard_cache_bench::{
+    Plan,
+    protocol::{
+        Field, Fields, Keys, Kind, Operation, ResponseKind, Service, put_bytes, put_head,
+        write_value,
+    },
 };
 
 /// `etcdserverpb.KV`.
@@ -33,7 +34,7 @@ impl Service for Etcd {
         if operation.kind == Kind::Write {
             let bytes = operation.value_bytes as usize;
             put_head(2, bytes, out);
-            value::write(key, operation.sequence, bytes, out);
+            write_value(key, operation.sequence, bytes, out);
         }
     }
 
@@ -43,7 +44,7 @@ impl Service for Etcd {
         let mut fields = Fields { bytes: message };
         let mut pair = None;
         while !fields.bytes.is_empty() {
-            if let (2, Field::Bytes(found)) = fields.next()? {
+            if let (2, Field::Bytes(found)) = fields.next_field()? {
                 pair = Some(found);
             }
         }
@@ -57,7 +58,7 @@ impl Service for Etcd {
         // Protobuf omits an empty value.
         let mut found: &[u8] = &[];
         while !fields.bytes.is_empty() {
-            if let (5, Field::Bytes(value)) = fields.next()? {
+            if let (5, Field::Bytes(value)) = fields.next_field()? {
                 found = value;
             }
         }
@@ -67,8 +68,9 @@ impl Service for Etcd {
 
 #[cfg(test)]
 mod tests {
+    use shard_cache_bench::protocol::put_number;
+
     use super::*;
-    use crate::service::put_number;
 
     #[test]
     fn a_read_finds_the_value_of_the_pair() {
@@ -85,7 +87,7 @@ mod tests {
         assert_eq!(etcd.judge(&read, &response), Some(ResponseKind::Miss));
         let key = plan.keys().key(3).to_vec();
         let (mut value, mut pair) = (Vec::new(), Vec::new());
-        value::write(&key, 1, 40, &mut value);
+        write_value(&key, 1, 40, &mut value);
         put_bytes(1, &key, &mut pair);
         put_number(4, 1, &mut pair);
         put_bytes(5, &value, &mut pair);

@@ -7,7 +7,6 @@ use std::net::SocketAddr;
 
 use anyhow::Result;
 use bytes::Bytes;
-use serde_json::json;
 use shard_cache_proto::cache::{
     GetRequest, GetResponse, SetRequest, SetResponse, Version,
     cache_service_server::{CacheService, CacheServiceServer},
@@ -24,9 +23,10 @@ const STREAM_WINDOW_BYTES: u32 = 1024 * 1024;
 /// Flow-control window of a connection, in bytes.
 const CONNECTION_WINDOW_BYTES: u32 = 4 * 1024 * 1024;
 
-struct Echo {
-    value: Bytes,
-}
+/// The value that reads return.
+const VALUE: &[u8] = &[b'v'; 100];
+
+struct Echo;
 
 #[tonic::async_trait]
 impl CacheService for Echo {
@@ -41,7 +41,7 @@ impl CacheService for Echo {
     async fn get(&self, _request: Request<GetRequest>) -> Result<Response<GetResponse>, Status> {
         Ok(Response::new(GetResponse {
             found: Some(true),
-            data: Some(get_response::Data::ValueBytes(self.value.clone())),
+            data: Some(get_response::Data::ValueBytes(Bytes::from_static(VALUE))),
             version: Some(version()),
             ..GetResponse::default()
         }))
@@ -57,15 +57,10 @@ fn version() -> Version {
     }
 }
 
-/// Prints the address, and serves until the process is killed.
-pub(crate) async fn serve(value_bytes: usize) -> Result<()> {
+/// Prints the port, and serves until the process is killed.
+pub(crate) async fn serve() -> Result<()> {
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await?;
-    // Uses the format of `shard-cache serve --print-addresses`, so that the same code can start this server and nodes.
-    let at = listener.local_addr()?;
-    println!("{}", json!({ "grpc": at, "http": at, "peer": at }));
-    let echo = Echo {
-        value: Bytes::from(vec![b'v'; value_bytes]),
-    };
+    println!("{}", listener.local_addr()?.port());
     let connections = TcpListenerStream::new(listener).map(|connection| {
         let connection = connection?;
         connection.set_nodelay(true)?;
@@ -75,7 +70,7 @@ pub(crate) async fn serve(value_bytes: usize) -> Result<()> {
         .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .add_service(CacheServiceServer::new(echo))
+        .add_service(CacheServiceServer::new(Echo))
         .serve_with_incoming(connections)
         .await?;
     Ok(())

@@ -1,9 +1,10 @@
 //! The text protocol of memcached: `set` and `get`.
 
+use shard_cache_bench::protocol::{FailureCause, Kind, Outcome, ResponseKind};
+
 use super::line::{
     LineProtocol, Parsed, ProtocolError, VALUE_BYTES_MAX, block, number, put_number,
 };
-use crate::operation::{FailureCause, Kind, Outcome, ResponseKind};
 
 const END: &[u8] = b"END\r\n";
 
@@ -66,12 +67,13 @@ impl LineProtocol for Memcached {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        operation::{Operation, Ticket},
-        other_systems::line::LineSession,
-        plan::Plan,
+    use shard_cache_bench::{
+        Plan,
+        protocol::{Operation, Ticket, write_value},
     };
+
+    use super::*;
+    use crate::other_systems::line::LineSession;
 
     #[test]
     fn answers_are_read_in_the_order_of_the_requests() {
@@ -84,7 +86,7 @@ mod tests {
         };
         session.start(Ticket(0), &operation(Kind::Write, 3));
         let mut written = Vec::new();
-        crate::value::write(Plan::default().keys().key(1), 1, 3, &mut written);
+        write_value(Plan::default().keys().key(1), 1, 3, &mut written);
         let expected = [
             b"set bench-00000000000000000000000001 0 0 3\r\n".as_slice(),
             &written,

@@ -10,14 +10,14 @@ use std::{
     task::{Context, Poll},
 };
 
-use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
-
-use crate::{
-    operation::{Completed, Kind, Operation, Outcome, ResponseKind, Ticket},
-    plan::Plan,
-    value::{self, Keys},
-    wire::{Disconnect, Handshake, Session, Socket},
+use shard_cache_bench::{
+    Plan,
+    protocol::{
+        Completed, Disconnect, Handshake, Keys, Kind, Operation, Outcome, ResponseKind, Session,
+        Socket, Ticket, write_value,
+    },
 };
+use tokio::io::{AsyncRead as _, AsyncWrite as _, ReadBuf};
 
 /// Initial size of the read buffer, in bytes. The buffer grows only for larger messages.
 const READ_BYTES: usize = 256 * 1024;
@@ -80,7 +80,7 @@ impl<P: LineProtocol> LineSession<P> {
         let key = self.keys.key(operation.key);
         let bytes = operation.value_bytes as usize;
         self.value.clear();
-        value::write(key, operation.sequence, bytes, &mut self.value);
+        write_value(key, operation.sequence, bytes, &mut self.value);
         self.protocol
             .encode(operation.kind, key, &self.value, &mut self.out);
     }

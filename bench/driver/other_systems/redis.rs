@@ -1,11 +1,12 @@
 //! The Redis protocol, limited to SET, HSET, GET and WAIT.
 
+use shard_cache_bench::{
+    Plan,
+    protocol::{FailureCause, Kind, Outcome, ResponseKind},
+};
+
 use super::line::{
     LineProtocol, Parsed, ProtocolError, VALUE_BYTES_MAX, block, number, put_number,
-};
-use crate::{
-    operation::{FailureCause, Kind, Outcome, ResponseKind},
-    plan::Plan,
 };
 
 #[derive(Debug)]
@@ -122,11 +123,10 @@ fn command(words: &[&[u8]], out: &mut Vec<u8>) {
 
 #[cfg(test)]
 mod tests {
+    use shard_cache_bench::protocol::{Operation, Ticket, write_value};
+
     use super::*;
-    use crate::{
-        operation::{Operation, Ticket},
-        other_systems::line::LineSession,
-    };
+    use crate::other_systems::line::LineSession;
 
     fn session(replicas: u32, hashes: bool, kinds: &[Kind]) -> LineSession<Redis> {
         let plan = Plan::default();
@@ -175,7 +175,7 @@ mod tests {
     fn values_are_verified_and_may_arrive_in_parts() {
         let mut redis = session(0, false, &[Kind::Write, Kind::Read, Kind::Read, Kind::Read]);
         let mut written = Vec::new();
-        crate::value::write(Plan::default().keys().key(1), 1, 3, &mut written);
+        write_value(Plan::default().keys().key(1), 1, 3, &mut written);
         let whole = [b"$3\r\n".as_slice(), &written, b"\r\n"].concat();
         assert_eq!(receive(&mut redis, b"+OK\r\n$3\r\n").0, 5);
         let (taken, done) = receive(&mut redis, &whole);
