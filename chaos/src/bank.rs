@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use futures_util::future::{join, join_all};
 use redis::{
-    AsyncConnectionConfig, Pipeline, RedisError, RedisResult, Value, aio::MultiplexedConnection,
+    AsyncConnectionConfig, Cmd, FromRedisValue, Pipeline, RedisError, RedisResult, Value,
+    aio::MultiplexedConnection,
 };
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -48,6 +49,14 @@ pub(crate) struct Bank<'a> {
     pub(crate) run: &'a str,
 }
 
+/// The outcome of a command that changes a key.
+#[derive(PartialEq, Eq, Debug)]
+pub(crate) enum Attempt<T> {
+    Acknowledged(T),
+    NotApplied,
+    Unknown,
+}
+
 /// A connection to a node, which is opened again after a failure.
 pub(crate) struct Connection<'a> {
     address: &'a str,
@@ -62,7 +71,8 @@ impl<'a> Connection<'a> {
         }
     }
 
-    async fn open(&mut self) -> RedisResult<MultiplexedConnection> {
+    /// Takes the open connection, or connects.
+    pub(crate) async fn open(&mut self) -> RedisResult<MultiplexedConnection> {
         if let Some(open) = self.open.take() {
             return Ok(open);
         }
@@ -81,6 +91,21 @@ impl<'a> Connection<'a> {
         let replies = commands.query_async(&mut open).await?;
         self.open = Some(open);
         Ok(replies)
+    }
+
+    /// Sends a command once.
+    pub(crate) async fn attempt<T: FromRedisValue>(&mut self, command: &Cmd) -> Attempt<T> {
+        let Ok(mut open) = self.open().await else {
+            return Attempt::NotApplied;
+        };
+        match command.query_async(&mut open).await {
+            Ok(reply) => {
+                self.open = Some(open);
+                Attempt::Acknowledged(reply)
+            }
+            Err(error) if may_be_applied(&error) => Attempt::Unknown,
+            Err(_) => Attempt::NotApplied,
+        }
     }
 
     /// Reads numbers at one moment, with MGET or with a transaction.

@@ -9,7 +9,7 @@
 //!               ├──► hot_keys ─► recorder ─► history ─► one_fault (errors at healthy nodes) ─► verdict
 //!               └──► audit (every key, at every node)
 //! arguments ─► bank (transfers beside a run) ─► verdict
-//! processes ─► nodes, load, updates, audit, verdict, report
+//! processes ─► nodes, load, updates, bank, queues, audit, verdict, report
 //! figures ─► nodes, load
 //! soak ─► nodes
 //! ```
@@ -36,6 +36,7 @@ mod nodes;
 mod one_fault;
 mod processes;
 mod progress;
+mod queues;
 mod recorder;
 mod report;
 mod run;

@@ -119,13 +119,16 @@ async fn play(
         upgrade::cast(&mut context.nodes, arguments, scenario)?;
     }
     let played = cancelled.run_until_cancelled(context.play(scenario)).await;
+    let redis_results = context.redis_results.take();
     let (history, mut checks) = context.finish()?;
     if let Some(Err(error)) = played
         && !cancelled.is_cancelled()
     {
         checks.push(Check::new(false, format!("{error:#}")));
     }
-    let verdict = verdict::judge(&history, arguments.min_acked, arguments.min_during);
+    let mut verdict = verdict::judge(&history, arguments.min_acked, arguments.min_during);
+    let redis_lines = redis_results
+        .map(|(books, queues)| [books.judge(&mut verdict), queues.judge(&mut verdict)]);
     let tries = RetryCounts::of(&history);
     if matches!(scenario, Scenario::RollingRestart | Scenario::Scale) && !cancelled.is_cancelled() {
         let left = tries.failed_twice;
@@ -143,6 +146,9 @@ async fn play(
     println!("== {} ==", scenario.name());
     print!("{}", report::render(&history, &judged.verdict));
     print!("{}", rates(&judged.tries));
+    for line in redis_lines.iter().flatten() {
+        println!("{line}");
+    }
     for check in &judged.checks {
         println!("{check}");
     }

@@ -56,9 +56,8 @@ impl Scenario {
 
     /// Whether atomic updates run in addition to plain reads and writes.
     ///
-    /// They do not run in the upgrade scenarios, because nodes of earlier releases reject them. They do not run in
-    /// `away` and `away-overflow`, because these scenarios check whether the paused node has caught up only for values
-    /// from plain writes.
+    /// They do not run in `away` and `away-overflow`, because these scenarios check whether the paused node has caught
+    /// up only for values from plain writes.
     pub(crate) const fn has_updates(self) -> bool {
         match self {
             Self::RollingRestart
@@ -67,8 +66,10 @@ impl Scenario {
             | Self::Scale
             | Self::Split
             | Self::EvenSplit
-            | Self::Pause => true,
-            Self::Away | Self::AwayOverflow | Self::Upgrade | Self::UpgradeKills => false,
+            | Self::Pause
+            | Self::Upgrade
+            | Self::UpgradeKills => true,
+            Self::Away | Self::AwayOverflow => false,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::{fmt, path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
-use shard_cache_checker::history::Promises;
+use futures_util::future::{OptionFuture, join};
 use tokio::{
     task::JoinSet,
     time::{Instant, sleep},
@@ -15,11 +15,14 @@ use super::{
     change,
 };
 use crate::{
-    audit, cluster,
+    audit,
+    bank::{Bank, Books},
+    cluster,
     history::{FaultState, History, Purpose, Updates, header},
     load::{Load, LoadOptions, Retry},
     nodes::{ClusterSpec, Nodes, network::Namespaces},
     progress,
+    queues::{QueueResults, Queues},
     recorder::Recorder,
     session::Session,
     updates,
@@ -77,6 +80,8 @@ pub(super) struct ScenarioContext<'a> {
     pub(super) recorder: Arc<Recorder>,
     pub(super) session: Session,
     pub(super) checks: Vec<Check>,
+    /// The results of the Redis clients, which run only in the upgrade scenarios.
+    pub(super) redis_results: Option<(Books, QueueResults)>,
     run: String,
     first: usize,
     cancelled: &'a CancellationToken,
@@ -116,11 +121,7 @@ impl<'a> ScenarioContext<'a> {
         let name = format!("{}-{:x}", scenario.name(), std::process::id());
         let addresses = nodes.addresses();
         let file = arguments.history_file(scenario)?;
-        let mut header = header(&name, addresses.clone());
-        header.promises = scenario.needs_release().then(|| Promises {
-            writes_apply_once: false,
-            ..Promises::default()
-        });
+        let header = header(&name, addresses.clone());
         let recorder = Arc::new(Recorder::begin(header, file.as_deref())?);
         let session = Session::new(&addresses, arguments.timeout, &recorder, Purpose::Load);
         Ok(Self {
@@ -129,6 +130,7 @@ impl<'a> ScenarioContext<'a> {
             recorder,
             session,
             checks: Vec::new(),
+            redis_results: None,
             run: name,
             first,
             cancelled,
@@ -160,9 +162,21 @@ impl<'a> ScenarioContext<'a> {
         let mut watchers = JoinSet::new();
         watchers.spawn(progress::show_writes(Arc::clone(&self.recorder)));
         watchers.spawn(cluster::watch(self.session.clone()));
-        sleep(QUIET).await;
-        change(self, scenario).await?;
-        self.after().await;
+        let (nodes, run) = (&self.nodes.addresses(), &options.run);
+        let (bank, queues) = (Bank { nodes, run }, Queues { nodes, run });
+        let ended = CancellationToken::new();
+        let clients = || join(bank.run(&ended), queues.run(&ended));
+        let clients = OptionFuture::from(scenario.needs_release().then(clients));
+        let faults = async {
+            let _ends_clients = ended.drop_guard_ref();
+            sleep(QUIET).await;
+            change(self, scenario).await?;
+            self.after().await;
+            anyhow::Ok(())
+        };
+        let (changed, redis_results) = join(faults, clients).await;
+        changed?;
+        self.redis_results = redis_results;
         let updates = load.stop().await;
         drop(watchers);
         self.read_back(updates).await
