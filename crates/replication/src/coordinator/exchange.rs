@@ -140,6 +140,7 @@ impl pending::Exchange for Exchange {
             Self::ReadBatch(batch) => batch.hedge_due = true,
             Self::Write(write) => write.tally.stall_all(),
             Self::WriteBatch(batch) => {
+                batch.is_late = true;
                 for index in 0..batch.writes.len() {
                     batch.change(batch_position(index, 0), WriteTally::stall_all);
                 }
@@ -151,7 +152,9 @@ impl pending::Exchange for Exchange {
     fn is_actionable(&self) -> bool {
         match self {
             Self::Write(write) => write.tally.outcome() != WriteOutcome::Open,
-            Self::WriteBatch(batch) => batch.open == 0,
+            Self::WriteBatch(batch) => {
+                batch.open == 0 || batch.is_late && batch.has_accepted_proposal()
+            }
             Self::ReadBatch(batch) => batch.hedge_due || batch.wanting > 0 || batch.open == 0,
             Self::Read(read) => read.hedge_due || read.tally.outcome() != ReadOutcome::Open,
             Self::Updates(results) => results.is_some(),
@@ -251,6 +254,9 @@ pub(super) struct WriteBatch {
     open: usize,
     /// Number of replies that have not arrived yet.
     unanswered: usize,
+    /// Whether the batch has passed its hedging time. An accepted proposal then no longer waits for the other writes before
+    /// this node stores it.
+    is_late: bool,
 }
 
 impl WriteBatch {
@@ -259,6 +265,7 @@ impl WriteBatch {
         Self {
             open: writes.len(),
             unanswered: replies.sum(),
+            is_late: false,
             writes,
         }
     }
@@ -266,6 +273,13 @@ impl WriteBatch {
     pub(super) fn record_reply(&mut self, place: u8, reply: WriteReply) {
         let (_, position) = split_place(place);
         self.change(place, |tally| tally.record_reply(position, reply));
+    }
+
+    /// Whether [`Self::release`] has a proposal to pass on.
+    #[cold]
+    fn has_accepted_proposal(&self) -> bool {
+        let mut tallies = self.writes.iter().map(|it| &it.tally);
+        tallies.any(|it| it.witnesses().is_some() && it.stored() > 0)
     }
 
     /// Passes each proposal that a peer has accepted to `send`, with its index and the position byte of this node's copy.
