@@ -84,7 +84,7 @@ pub enum Detail {
     /// Only the result. No timings are recorded.
     ResultOnly,
     /// For one of several reads that must not see a part of a transaction: the result, with
-    /// [`CommandResult::is_near_transaction`]. All members must support transactions.
+    /// [`CommandResult::is_near_transaction`].
     WithTransactions,
     /// The result and an [`Explanation`].
     Explained,

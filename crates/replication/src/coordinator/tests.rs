@@ -359,17 +359,18 @@ async fn broken_links_leave_the_outcome_of_a_write_unknown() {
     assert_eq!(
         error,
         RequestError::Unknown {
-            stored: 1,
+            stored: 0,
             needed: 2
         }
     );
+    let world = TestCluster::new();
     world.set_behaviour(1, Behaviour::Silent);
     world.set_behaviour(2, Behaviour::Silent);
     let error = world.set("two").await.unwrap_err();
     assert_eq!(
         error,
         RequestError::WriteTimeout {
-            stored: 1,
+            stored: 0,
             needed: 2
         }
     );
@@ -599,16 +600,13 @@ async fn a_restarted_node_does_not_answer_under_its_old_boot_id() {
     (0..3).for_each(|node| world.use_ring(node, ring([11, 77, 13])));
     world.set_behaviour(2, Behaviour::Unreachable);
     let error = world.set("one").await.unwrap_err();
-    assert!(
-        matches!(
-            error,
-            RequestError::Unknown {
-                stored: 1,
-                needed: 2
-            }
-        ),
-        "{error:?}"
-    );
+    let no_quorum = Unavailable::NoQuorum {
+        reachable: 0,
+        owners: 3,
+        needed: 2,
+    };
+    assert_eq!(error, no_quorum.into());
+    assert_eq!(world.held(1), Lookup::Miss(Absence::Untraced));
 }
 
 #[tokio::test]
@@ -704,22 +702,23 @@ async fn degraded_results_are_opt_in_and_marked() {
 }
 
 #[tokio::test]
-async fn a_dropped_write_still_leaves_hints() {
-    let world = TestCluster::new();
-    world.set_behaviour(1, Behaviour::Silent);
-    world.set_behaviour(2, Behaviour::Silent);
-    {
-        let mut request = Box::pin(world.set("one"));
-        let polled = futures_util::poll!(request.as_mut());
-        assert!(polled.is_pending());
-    }
-    let settled = async {
-        while world.hint_count() < 2 {
-            world.clock.sleep(Duration::from_millis(1)).await;
+async fn a_dropped_write_still_leaves_hints_unless_it_is_an_unanswered_proposal() {
+    for (degrade, targets) in [(Degrade::Accept, &NODES[1..]), (Degrade::Refuse, &[][..])] {
+        let world = TestCluster::new();
+        world.set_behaviour(1, Behaviour::Silent);
+        world.set_behaviour(2, Behaviour::Silent);
+        let options = RequestOptions {
+            degrade,
+            ..world.options(100)
+        };
+        {
+            let mut request = Box::pin(world.ask(set_to("one"), options));
+            let polled = futures_util::poll!(request.as_mut());
+            assert!(polled.is_pending());
         }
-    };
-    world.run(settled).await;
-    assert_eq!(world.hints.targets(), [NODES[1], NODES[2]]);
+        world.settle().await;
+        assert_eq!(world.hints.targets(), targets);
+    }
 }
 
 #[tokio::test]

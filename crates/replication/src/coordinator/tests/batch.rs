@@ -166,7 +166,7 @@ async fn a_set_that_times_out_does_not_fail_the_other_sets_of_its_batch() {
     let results = world.set_batch("after").await;
     let stored = Vec::from_iter(results.into_iter().map(|it| it.map(|done| done.stored)));
     let timeout = RequestError::WriteTimeout {
-        stored: 1,
+        stored: 0,
         needed: 2,
     };
     assert_eq!(stored, [Ok(2), Ok(2), Err(timeout), Ok(2), Ok(2)]);
@@ -207,24 +207,30 @@ async fn sets_are_retried_after_their_slots_have_moved() {
 }
 
 #[tokio::test]
-async fn a_dropped_batch_still_leaves_hints() {
-    let world = TestCluster::new();
-    world.set_behaviour(1, Behaviour::Silent);
-    world.set_behaviour(2, Behaviour::Silent);
-    let options = world.options(50);
-    let set = |key| Set {
-        key,
-        value: text("one"),
-        ttl: Ttl::Never,
-    };
-    {
-        let sets = Vec::from_iter(keys().map(set));
-        let mut batch = std::pin::pin!(world.coordinator.set_batch(&sets, options));
-        assert!(futures_util::poll!(&mut batch).is_pending());
+async fn a_dropped_batch_still_leaves_hints_except_for_unanswered_proposals() {
+    // Two owners of each of the five keys are silent.
+    for (degrade, hints) in [(Degrade::Accept, 10), (Degrade::Refuse, 0)] {
+        let world = TestCluster::new();
+        world.set_behaviour(1, Behaviour::Silent);
+        world.set_behaviour(2, Behaviour::Silent);
+        let options = RequestOptions {
+            degrade,
+            ..world.options(50)
+        };
+        let set = |key| Set {
+            key,
+            value: text("one"),
+            ttl: Ttl::Never,
+        };
+        {
+            let sets = Vec::from_iter(keys().map(set));
+            let mut batch = std::pin::pin!(world.coordinator.set_batch(&sets, options));
+            assert!(futures_util::poll!(&mut batch).is_pending());
+        }
+        assert_eq!(world.hint_count(), 0);
+        world.settle().await;
+        assert_eq!(world.hint_count(), hints);
     }
-    assert_eq!(world.hint_count(), 0);
-    world.settle().await;
-    assert_eq!(world.hint_count(), 10, "two owners of each key");
 }
 
 #[tokio::test]

@@ -4,8 +4,9 @@ use futures_util::future::join_all;
 
 use super::*;
 use crate::{
+    coordinator::update::{request::UpdateRequest, rounds::Tries},
     operation::{Kind, Origin},
-    update::{Change, Condition, NotUpdated, UnchangedReason},
+    update::{Change, Condition, Expiry, NotUpdated, UnchangedReason, Update, UpdateError},
 };
 
 impl TestCluster {
@@ -32,9 +33,33 @@ impl TestCluster {
         self.run(join_all((0..count).map(add))).await
     }
 
+    /// Adds 1 to the key in a prepare round and an accept round, as after a refused proposal. Returns the sum.
+    async fn add_in_rounds(&self) -> Result<Option<i64>, UpdateError> {
+        let update = Update {
+            condition: Condition::Always,
+            change: Change::Add(1),
+            expiry: Expiry::Keep(None),
+        };
+        let mut requests = [UpdateRequest {
+            updates: vec![self.options(5_000).queued(update)],
+            id: Some(self.coordinator.next_version()),
+            is_proposed: true,
+            ..UpdateRequest::default()
+        }];
+        self.run(self.coordinator.execute_requests(
+            &key(),
+            &mut requests,
+            Tries::UntilDeadline,
+            None,
+        ))
+        .await;
+        let result = requests[0].results.take().expect("it has ended").remove(0);
+        result.map(|outcome| outcome.number)
+    }
+
     /// Adds 1 to the key. Between the two rounds of this update, calls `other` with the store of each of the two peers.
     /// At that time the peers have given their promises, but have not been asked to store the sum.
-    async fn add_while(&self, other: impl Fn(&Store)) -> Result<CommandResult, RequestError> {
+    async fn add_while(&self, other: impl Fn(&Store)) -> Result<Option<i64>, UpdateError> {
         let peers = &self.nodes[1..];
         (1..3).for_each(|node| self.set_behaviour(node, Behaviour::Late));
         let between = async {
@@ -49,8 +74,9 @@ impl TestCluster {
                 self.in_flight.complete(token, reply);
             }
         };
-        let add = self.update(Condition::Always, Change::Add(1));
-        futures_util::future::join(add, between).await.0
+        futures_util::future::join(self.add_in_rounds(), between)
+            .await
+            .0
     }
 }
 
@@ -214,41 +240,43 @@ async fn an_update_superseded_by_plain_writes_took_effect_before_them() {
     let added = world.add_while(|store| {
         store.write(&key(), newer.clone(), world.clock.wall_millis());
     });
-    assert_eq!(updated(&added.await.unwrap()).number, Some(41));
+    assert_eq!(added.await, Ok(Some(41)));
     assert_eq!(world.value().await, "7");
 }
 
-/// The outcome is unknown, because the competing update may have computed its value without seeing the addition.
+/// The coordinator has stored the sum. Its receipt tells the next attempt so.
 #[tokio::test]
-async fn the_outcome_of_an_update_superseded_by_another_update_is_unknown() {
+async fn an_update_that_another_update_preempts_takes_effect_once() {
     let world = TestCluster::new();
     world.set("40").await.unwrap();
-    let ballot = record(&world.clock, 300, "").version;
+    let ballot = record(&world.clock, 300, "").version.to_ballot();
     let added = world.add_while(|store| {
         let later = world.clock.wall_millis() + 1_000;
-        assert!(store.promise(&key(), ballot, later).is_ok());
+        assert!(
+            store
+                .promise_to(None, &key(), (ballot, true), later)
+                .is_ok()
+        );
     });
-    let unknown = added.await.unwrap_err();
-    assert!(
-        matches!(unknown, RequestError::Unknown { .. }),
-        "{unknown:?}"
-    );
+    assert_eq!(added.await, Ok(Some(41)));
+    assert_eq!(world.value().await, "41");
 }
 
-/// Redis DEL and contended plain writes are repeated after `Unknown`. The peer could then overwrite later writes.
 #[tokio::test]
-async fn a_forwarded_update_whose_link_breaks_has_an_error_of_its_own() {
-    assert_unanswered_before_deadline(Behaviour::BreaksForwards, 100).await;
+async fn a_forwarded_update_whose_link_breaks_is_executed_by_its_origin() {
+    let done = forward(Behaviour::BreaksForwards, 100).await.unwrap();
+    assert_eq!(updated(&done).unmet, Some(UnchangedReason::Condition));
 }
 
 /// Further updates of the key wait behind the forwarded one.
 #[tokio::test]
 async fn a_forwarded_update_ends_when_the_owner_that_accepted_it_crashes() {
-    assert_unanswered_before_deadline(Behaviour::CrashesAfterForward, 1_000).await;
+    let failed = forward(Behaviour::CrashesAfterForward, 1_000).await;
+    assert_eq!(failed.unwrap_err(), RequestError::Unanswered);
 }
 
-/// Forwards an update to a peer with this behaviour.
-async fn assert_unanswered_before_deadline(behaviour: Behaviour, timeout_millis: u64) {
+/// Forwards an update to a peer with this behaviour, and checks that it ends before its deadline.
+async fn forward(behaviour: Behaviour, timeout_millis: u64) -> Result<CommandResult, RequestError> {
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, behaviour));
     let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
@@ -263,9 +291,9 @@ async fn assert_unanswered_before_deadline(behaviour: Behaviour, timeout_millis:
         options,
         trace: None,
     };
-    let failed = world.run(world.coordinator.execute(request)).await.result;
-    assert_eq!(failed.unwrap_err(), RequestError::Unanswered);
+    let result = world.run(world.coordinator.execute(request)).await.result;
     assert!(world.clock.monotonic() < options.deadline);
+    result
 }
 
 #[tokio::test]
@@ -298,16 +326,18 @@ async fn a_full_queue_rejects_updates() {
     let refused = outcomes
         .iter()
         .filter(|it| it.as_ref().err() == Some(&full));
-    assert_eq!(refused.count(), 10);
+    assert_eq!(refused.count(), 9, "one is proposed, and ten are queued");
     assert!(outcomes.iter().all(Result::is_err));
 }
 
 #[tokio::test]
-async fn both_rounds_are_deferrable_for_the_owner_beyond_the_quorum() {
+async fn proposals_and_both_rounds_are_deferrable_for_the_owner_beyond_the_quorum() {
     let world = TestCluster::new();
     world.set_behaviour(2, Behaviour::Unreachable);
     let added = world.update(Condition::Always, Change::Add(1)).await;
     added.unwrap();
-    let deferrable = crate::sync::lock(&world.peers.deferrable).clone();
-    assert_eq!(deferrable, [NODES[2], NODES[2]]);
+    let deferrable = || std::mem::take(&mut *crate::sync::lock(&world.peers.deferrable));
+    assert_eq!(deferrable(), [NODES[2]]);
+    world.add_in_rounds().await.unwrap();
+    assert_eq!(deferrable(), [NODES[2], NODES[2]]);
 }
