@@ -187,7 +187,7 @@ impl PeerParts {
         Ok(())
     }
 
-    fn execute_batch(&self, batch: wire::Batch, now: Now, ready: &mut ReplyBatches) {
+    fn execute_batch(&self, batch: wire::ReceivedBatch, now: Now, ready: &mut ReplyBatches) {
         let (trusted, epoch) = (self.observe(batch.clock), self.wal.epoch());
         self.metrics.link_batches.get(Direction::Received).inc();
         let requests = batch.operations.iter();

@@ -236,36 +236,11 @@ impl Replica {
                     }
                     _ => record,
                 };
-                let Some(vote) = vote else {
-                    // This node is not in the coordinator's configuration, so its answer cannot count towards a quorum.
-                    // It still stores a client's write if the slot has the same root on
-                    // both nodes. It does not store the result of an atomic update, because in the present
-                    // configuration another coordinator may have settled the key without this result.
-                    if *origin == Origin::Client
-                        && self.snapshot.root(operation.slot) == Some(configuration.root)
-                    {
-                        // A merge may exceed the limits of a store that does not evict all values. A client's write
-                        // must not, because no owner may have accepted it.
-                        if self.store.eviction() != Eviction::All {
-                            self.store.write(key, record, now_millis);
-                        } else {
-                            self.store.merge(key, record.clone(), now_millis);
-                        }
-                        self.discard_if_root_changed(operation, key, record);
-                    }
-                    return OperationReply::Failed(Failure::WrongConfig);
-                };
-                if !vote.is_full
-                    && *origin == Origin::Proposal
-                    && self.is_single_owner(operation.slot)
-                {
-                    // The coordinator must repeat the write, and could not tell whether a client has seen this attempt.
-                    return OperationReply::Failed(Failure::WrongConfig);
+                let sender = (*origin, receipts.as_ref());
+                match self.store_write(operation, key, record, sender, vote, now_millis) {
+                    Ok(reply) => reply,
+                    Err(failure) => return OperationReply::Failed(failure),
                 }
-                let applied =
-                    self.store
-                        .receive(key, record, (*origin, receipts.as_ref()), now_millis);
-                write_reply(applied, vote)
             }
             Kind::Read {
                 key,
@@ -287,23 +262,9 @@ impl Replica {
                     return OperationReply::Failed(Failure::WrongConfig);
                 };
                 let mut reply = match (ballot, lease, function) {
-                    (None, None, None) if *is_peek => read_reply(
-                        self.store.read_without_access(key, now_millis),
-                        *projection,
-                        vote,
-                    ),
-                    (None, None, None) if *projection == Projection::Version => {
-                        read_reply(self.store.read_version(key, now_millis), *projection, vote)
-                    }
-                    (None, None, None) => {
-                        read_reply(self.store.read(key, now_millis), *projection, vote)
-                    }
-                    (None, None, Some(function)) => {
-                        let found = match is_peek {
-                            true => self.store.read_without_access(key, now_millis),
-                            false => self.store.read(key, now_millis),
-                        };
-                        self.evaluate(found, function, *projection, (now_millis, vote))
+                    (None, None, function) => {
+                        let function = function.as_deref();
+                        self.read_plain(key, *projection, *is_peek, function, now_millis, vote)
                     }
                     (None, Some(lease), _) => {
                         self.lease(key, **lease, *projection, (now_millis, vote))
@@ -350,8 +311,87 @@ impl Replica {
         if self.snapshot.is_current(operation.slot, configuration) {
             return reply;
         }
-        // The slot's configuration has changed during the operation. Another node may have copied the slot without the
-        // record, so the answer must not count.
+        self.reply_after_change(operation)
+    }
+
+    /// Stores a write without a base. After an error, the write does not count towards a quorum.
+    #[inline]
+    fn store_write(
+        &self,
+        operation: &Operation,
+        key: &Key,
+        record: &Record,
+        sender: Sender<'_>,
+        vote: Option<Vote>,
+        now_millis: u64,
+    ) -> Result<OperationReply, Failure> {
+        let (origin, _) = sender;
+        let Some(vote) = vote else {
+            self.store_without_vote(operation, key, record, origin, now_millis);
+            return Err(Failure::WrongConfig);
+        };
+        if !vote.is_full && origin == Origin::Proposal && self.is_single_owner(operation.slot) {
+            // The coordinator must repeat the write, and could not tell whether a client has seen this attempt.
+            return Err(Failure::WrongConfig);
+        }
+        let applied = self.store.receive(key, record, sender, now_millis);
+        Ok(write_reply(applied, vote))
+    }
+
+    /// Handles a write whose configuration this node does not share. It still stores a client's write if the slot has the
+    /// same root on both nodes. It does not store the result of an atomic update, because in the present configuration
+    /// another coordinator may have settled the key without this result.
+    #[cold]
+    fn store_without_vote(
+        &self,
+        operation: &Operation,
+        key: &Key,
+        record: &Record,
+        origin: Origin,
+        now_millis: u64,
+    ) {
+        if origin == Origin::Client
+            && self.snapshot.root(operation.slot) == Some(operation.configuration.root)
+        {
+            // A merge may exceed the limits of a store that does not evict all values. A client's write
+            // must not, because no owner may have accepted it.
+            if self.store.eviction() != Eviction::All {
+                self.store.write(key, record, now_millis);
+            } else {
+                self.store.merge(key, record.clone(), now_millis);
+            }
+            self.discard_if_root_changed(operation, key, record);
+        }
+    }
+
+    /// Answers a read that has neither a ballot nor a lease.
+    #[inline]
+    fn read_plain(
+        &self,
+        key: &Key,
+        projection: Projection,
+        is_peek: bool,
+        function: Option<&Bytes>,
+        now_millis: u64,
+        vote: Vote,
+    ) -> ReadReply {
+        let found = if is_peek {
+            self.store.read_without_access(key, now_millis)
+        } else if function.is_none() && projection == Projection::Version {
+            self.store.read_version(key, now_millis)
+        } else {
+            self.store.read(key, now_millis)
+        };
+        match function {
+            Some(function) => self.evaluate(found, function, projection, (now_millis, vote)),
+            None => read_reply(found, projection, vote),
+        }
+    }
+
+    /// Answers an operation during which the slot's configuration has changed. Another node may have copied the slot
+    /// without the record, so the answer must not count.
+    #[cold]
+    fn reply_after_change(&self, operation: &Operation) -> OperationReply {
         if let Kind::Write {
             key,
             record,

@@ -8,7 +8,7 @@ mod references;
 mod remnants;
 mod updates;
 
-pub use operations::{Batch, decode_batch, put_accepts_trees, put_operation, read_batch};
+pub use operations::{ReceivedBatch, decode_batch, put_accepts_trees, put_operation, read_batch};
 pub use references::{decode_references, encode_references, sendable_reply};
 pub(super) use remnants::{decode_counts, decode_database, encode_counts};
 pub use remnants::{decode_flushed, decode_remnants, encode_flushed, encode_remnants};

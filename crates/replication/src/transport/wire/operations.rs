@@ -58,7 +58,7 @@ const KEY_READ_BYTES: usize = 48;
 const OPERATION_BYTES: usize = 96;
 
 /// A received batch of operations.
-pub struct Batch {
+pub struct ReceivedBatch {
     /// The boot id that the sender expects this node to have.
     pub receiver: u64,
     /// The time of the sender's hybrid clock.
@@ -68,7 +68,7 @@ pub struct Batch {
 }
 
 /// Decodes a batch from a frame, which is one length-prefixed message on the connection to a peer.
-pub fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
+pub fn read_batch(frame: &Bytes, now: Monotonic) -> Result<ReceivedBatch, DecodeError> {
     match read_fields(frame, now) {
         Ok(batch) => Ok(batch),
         // The direct decoder fails if another release has added or reordered fields, or if an operation is malformed.
@@ -77,7 +77,7 @@ pub fn read_batch(frame: &Bytes, now: Monotonic) -> Result<Batch, DecodeError> {
     }
 }
 
-fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
+fn read_fields(frame: &Bytes, now: Monotonic) -> Result<ReceivedBatch, Malformed> {
     let mut fields = Fields { frame, rest: frame };
     let (_sender, receiver) = (fields.fixed(1)?, fields.fixed(2)?);
     let clock = fields.fixed(3)?;
@@ -88,7 +88,7 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
     }
     let _accepts_trees = fields.varint(5)?;
     fields.end()?;
-    Ok(Batch {
+    Ok(ReceivedBatch {
         receiver,
         clock,
         operations,
@@ -96,13 +96,13 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<Batch, Malformed> {
 }
 
 /// Converts a batch from its generated protobuf type.
-pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> Batch {
+pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> ReceivedBatch {
     let operations = batch.operations.into_iter().map(|operation| {
         let frame = &Bytes::from(operation.encode_to_vec());
         let fields = Fields { frame, rest: frame };
         (operation.token, read_operation(fields, now))
     });
-    Batch {
+    ReceivedBatch {
         receiver: batch.receiver,
         clock: batch.clock,
         operations: operations.collect(),
@@ -116,48 +116,7 @@ pub fn put_accepts_trees(out: &mut BytesMut) {
 
 /// Appends an operation to an encoded batch.
 pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
-    let mut configuration = Head::<24>::new();
-    configuration.fixed(1, operation.configuration.root);
-    configuration.varint(2, operation.configuration.number.into());
-    configuration.fixed(3, operation.configuration.owners);
-    let trace = operation
-        .trace
-        .map_or_else(Vec::new, |trace| trace.to_frame());
-    let mut head = Head::<56>::new();
-    head.fixed(1, operation.token);
-    head.varint(2, operation.slot.0.into());
-    head.length(3, configuration.bytes().len());
-    head.append(&configuration);
-    head.varint(4, budget_micros(operation.deadline, now));
-    head.length_unless_empty(5, trace.len());
-    // Appends the fields that all operations share, then the tag and length of the field `kind` (read, write and so
-    // on).
-    let begin = |kind: u8, kind_bytes: usize, out: &mut BytesMut| {
-        let mut of_kind = Head::<8>::new();
-        of_kind.begin(kind, LENGTH);
-        if kind > SHORT_TAG_MAX {
-            of_kind.put(&[1]);
-        }
-        of_kind.number(kind_bytes as u64);
-        let bytes = head.length + trace.len() + of_kind.length + kind_bytes;
-        let mut of_operation = Head::<8>::new();
-        of_operation.length(BATCH_OPERATIONS, bytes);
-        out.reserve(of_operation.bytes().len() + bytes);
-        of_operation.write(out);
-        head.write(out);
-        put_unless_empty(&trace, out);
-        of_kind.write(out);
-    };
-    let put_parts = |kind: u8, key: &Key, rest: &[&[u8]], out: &mut BytesMut| {
-        let key = &key.bytes()[..];
-        let mut of_key = Head::<8>::new();
-        of_key.length_unless_empty(1, key.len());
-        let rest_bytes: usize = rest.iter().map(|part| part.len()).sum();
-        begin(kind, of_key.bytes().len() + key.len() + rest_bytes, out);
-        of_key.write(out);
-        out.put_slice(key);
-        rest.iter().for_each(|part| put_unless_empty(part, out));
-    };
+    let mut encoder = OperationEncoder::new(&operation, now, out);
     match operation.kind {
         Kind::Write {
             key,
@@ -167,68 +126,8 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             receipts,
             base,
         } => {
-            let substitute = substitute.as_deref();
-            let is_delta = matches!(substitute, Some(Substitute::Delta(_)));
-            let kind = match (substitute, record.value()) {
-                _ if is_delta || base.is_some() => BASED_WRITE,
-                (None, Some(Value::Flat { .. }) | None) => WRITE,
-                _ => LARGE_WRITE,
-            };
-            let mut record = encode_record(match substitute {
-                None => record,
-                Some(_) => Record {
-                    body: Body::Value(Value::EMPTY),
-                    ..record
-                },
-            });
-            if let Some(
-                Substitute::Patch(patch) | Substitute::BarePatch(patch) | Substitute::Delta(patch),
-            ) = substitute
-            {
-                record.value = patch.changes.clone();
-            }
-            let mut of_value = Head::<40>::new();
-            of_value.fixed(1, record.stamp);
-            of_value.fixed(2, record.writer);
-            of_value.varint(3, record.expires_at);
-            of_value.varint(4, record.kind as u64);
-            of_value.length_unless_empty(5, record.value.len());
-            let mut of_record = Head::<48>::new();
-            of_record.length(2, of_value.bytes().len() + record.value.len());
-            of_record.append(&of_value);
-            let mut end = Head::<32>::new();
-            end.varint(3, u64::from(origin == Origin::ValidRead));
-            end.varint(4, u64::from(origin == Origin::Update));
-            match substitute {
-                Some(
-                    Substitute::Patch(patch)
-                    | Substitute::BarePatch(patch)
-                    | Substitute::Delta(patch),
-                ) => end.version(5, patch.base),
-                Some(Substitute::Reference(source)) => {
-                    end.begin(6, FIXED);
-                    end.put(&source.0.to_le_bytes());
-                }
-                None => {}
-            }
-            match origin {
-                Origin::Proposal => end.varint(7, PROPOSAL),
-                Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
-                Origin::Client | Origin::Update => {}
-            }
-            let mut rest = SmallVec::new();
-            if let Some(list) = receipts {
-                put_list(&list, base.as_deref(), &mut rest);
-            }
-            if is_delta {
-                rest.extend([10 << 3 | VARINT, 1]);
-            }
-            put_parts(
-                kind,
-                &key,
-                &[of_record.bytes(), &record.value, end.bytes(), &rest],
-                out,
-            );
+            let (substitute, receipts) = (substitute.as_deref(), receipts.as_deref());
+            encoder.put_write(&key, record, origin, substitute, receipts, base.as_deref());
         }
         Kind::Read {
             key,
@@ -241,19 +140,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             function,
             lease,
         } => {
-            let mut end = Head::<64>::new();
-            end.varint(2, u64::from(projection == Projection::Version));
-            end.varint(3, u64::from(is_explained));
-            if let Projection::RecordUpTo(bytes) = projection {
-                end.varint(4, bytes.into());
-            }
-            if let Some(version) = ballot {
-                end.version(5, version);
-            }
-            if let Some(lease) = &lease {
-                end.version(6, lease.holder.id);
-                end.varint(7, u64::from(lease.is_released));
-            }
+            let mut end = read_options(projection, is_explained, ballot, lease.as_deref());
             let function = function.as_ref().map_or(&[][..], |function| function);
             end.length_unless_empty(8, function.len());
             let mut last = Head::<24>::new();
@@ -267,46 +154,199 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             } else {
                 7
             };
-            put_parts(kind, &key, &[end.bytes(), function, last.bytes()], out);
+            encoder.put_parts(kind, &key, &[end.bytes(), function, last.bytes()]);
         }
         Kind::Reads {
             reads,
             avoids_transactions,
-        } => {
-            let mut message = Vec::with_capacity(reads.len() * 2 * KEY_READ_BYTES);
-            reads.iter().for_each(|it| put_key_read(it, &mut message));
-            if avoids_transactions {
-                message.put_slice(&[2 << 3 | VARINT, 1]);
-            }
-            begin(READS, message.len(), out);
-            out.put_slice(&message);
-        }
-        Kind::Updates(updates) => {
-            let message = updates::encode(*updates, now);
-            begin(8, message.encoded_len(), out);
-            message.encode_raw(out);
-        }
-        Kind::NoteQuery(query) => {
-            let message = receipts::encode_query(&query);
-            begin(NOTE_QUERY, message.encoded_len(), out);
-            message.encode_raw(out);
-        }
+        } => encoder.put_reads(&reads, avoids_transactions),
+        Kind::Updates(updates) => encoder.put_message(8, &updates::encode(*updates, now)),
+        Kind::UpdateResults(updated) => encoder.put_message(9, &updates::encode_results(*updated)),
+        Kind::NoteQuery(query) => encoder.put_message(NOTE_QUERY, &receipts::encode_query(&query)),
         Kind::Transaction(proposal) => {
-            let message = proposals::encode(&proposal);
-            begin(TRANSACTION_PROPOSAL, message.encoded_len(), out);
-            message.encode_raw(out);
+            encoder.put_message(TRANSACTION_PROPOSAL, &proposals::encode(&proposal));
         }
         Kind::Sequence(forwarded) => {
-            let message = proposals::encode_forward(*forwarded);
-            begin(SEQUENCE, message.encoded_len(), out);
-            message.encode_raw(out);
-        }
-        Kind::UpdateResults(updated) => {
-            let message = updates::encode_results(*updated);
-            begin(9, message.encoded_len(), out);
-            message.encode_raw(out);
+            encoder.put_message(SEQUENCE, &proposals::encode_forward(*forwarded));
         }
     }
+}
+
+/// Appends one operation. It holds back the fields that all operations share until the size of the rest is known.
+struct OperationEncoder<'a> {
+    /// The shared fields, up to the length of `trace`.
+    head: Head<56>,
+    trace: Vec<u8>,
+    out: &'a mut BytesMut,
+}
+
+impl<'a> OperationEncoder<'a> {
+    #[inline]
+    fn new(operation: &Operation, now: Monotonic, out: &'a mut BytesMut) -> Self {
+        let mut configuration = Head::<24>::new();
+        configuration.fixed(1, operation.configuration.root);
+        configuration.varint(2, operation.configuration.number.into());
+        configuration.fixed(3, operation.configuration.owners);
+        let trace = (operation.trace.as_ref()).map_or_else(Vec::new, |trace| trace.to_frame());
+        let mut head = Head::<56>::new();
+        head.fixed(1, operation.token);
+        head.varint(2, operation.slot.0.into());
+        head.length(3, configuration.bytes().len());
+        head.append(&configuration);
+        head.varint(4, budget_micros(operation.deadline, now));
+        head.length_unless_empty(5, trace.len());
+        Self { head, trace, out }
+    }
+
+    /// Appends the fields that all operations share, then the tag and length of the field `kind` (read, write and so on).
+    fn begin(&mut self, kind: u8, kind_bytes: usize) {
+        let Self { head, trace, out } = self;
+        let mut of_kind = Head::<8>::new();
+        of_kind.begin(kind, LENGTH);
+        if kind > SHORT_TAG_MAX {
+            of_kind.put(&[1]);
+        }
+        of_kind.number(kind_bytes as u64);
+        let bytes = head.length + trace.len() + of_kind.length + kind_bytes;
+        let mut of_operation = Head::<8>::new();
+        of_operation.length(BATCH_OPERATIONS, bytes);
+        out.reserve(of_operation.bytes().len() + bytes);
+        of_operation.write(out);
+        head.write(out);
+        put_unless_empty(trace, out);
+        of_kind.write(out);
+    }
+
+    /// Appends an operation whose first field is its key. `rest` has the other fields.
+    fn put_parts(&mut self, kind: u8, key: &Key, rest: &[&[u8]]) {
+        let key = &key.bytes()[..];
+        let mut of_key = Head::<8>::new();
+        of_key.length_unless_empty(1, key.len());
+        let rest_bytes: usize = rest.iter().map(|part| part.len()).sum();
+        self.begin(kind, of_key.bytes().len() + key.len() + rest_bytes);
+        let out = &mut *self.out;
+        of_key.write(out);
+        out.put_slice(key);
+        rest.iter().for_each(|part| put_unless_empty(part, out));
+    }
+
+    /// Appends an operation that the generated code encodes.
+    fn put_message(&mut self, kind: u8, message: &impl Message) {
+        self.begin(kind, message.encoded_len());
+        message.encode_raw(self.out);
+    }
+
+    #[inline]
+    fn put_write(
+        &mut self,
+        key: &Key,
+        record: Record,
+        origin: Origin,
+        substitute: Option<&Substitute>,
+        receipts: Option<&ReceiptList>,
+        base: Option<&Base>,
+    ) {
+        let is_delta = matches!(substitute, Some(Substitute::Delta(_)));
+        let kind = match (substitute, record.value()) {
+            _ if is_delta || base.is_some() => BASED_WRITE,
+            (None, Some(Value::Flat { .. }) | None) => WRITE,
+            _ => LARGE_WRITE,
+        };
+        let mut record = encode_record(match substitute {
+            None => record,
+            Some(_) => Record {
+                body: Body::Value(Value::EMPTY),
+                ..record
+            },
+        });
+        if let Some(
+            Substitute::Patch(patch) | Substitute::BarePatch(patch) | Substitute::Delta(patch),
+        ) = substitute
+        {
+            record.value = patch.changes.clone();
+        }
+        let mut of_value = Head::<40>::new();
+        of_value.fixed(1, record.stamp);
+        of_value.fixed(2, record.writer);
+        of_value.varint(3, record.expires_at);
+        of_value.varint(4, record.kind as u64);
+        of_value.length_unless_empty(5, record.value.len());
+        let mut of_record = Head::<48>::new();
+        of_record.length(2, of_value.bytes().len() + record.value.len());
+        of_record.append(&of_value);
+        let end = write_options(origin, substitute);
+        let mut rest = SmallVec::new();
+        if let Some(list) = receipts {
+            put_list(list, base, &mut rest);
+        }
+        if is_delta {
+            rest.extend([10 << 3 | VARINT, 1]);
+        }
+        self.put_parts(
+            kind,
+            key,
+            &[of_record.bytes(), &record.value, end.bytes(), &rest],
+        );
+    }
+
+    #[inline]
+    fn put_reads(&mut self, reads: &[KeyRead], avoids_transactions: bool) {
+        let mut message = Vec::with_capacity(reads.len() * 2 * KEY_READ_BYTES);
+        reads.iter().for_each(|it| put_key_read(it, &mut message));
+        if avoids_transactions {
+            message.put_slice(&[2 << 3 | VARINT, 1]);
+        }
+        self.begin(READS, message.len());
+        self.out.put_slice(&message);
+    }
+}
+
+/// The fields of a write between its record and its receipts.
+#[inline]
+fn write_options(origin: Origin, substitute: Option<&Substitute>) -> Head<32> {
+    let mut end = Head::<32>::new();
+    end.varint(3, u64::from(origin == Origin::ValidRead));
+    end.varint(4, u64::from(origin == Origin::Update));
+    match substitute {
+        Some(
+            Substitute::Patch(patch) | Substitute::BarePatch(patch) | Substitute::Delta(patch),
+        ) => end.version(5, patch.base),
+        Some(Substitute::Reference(source)) => {
+            end.begin(6, FIXED);
+            end.put(&source.0.to_le_bytes());
+        }
+        None => {}
+    }
+    match origin {
+        Origin::Proposal => end.varint(7, PROPOSAL),
+        Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
+        Origin::Client | Origin::Update => {}
+    }
+    end
+}
+
+/// The fields of a read between its key and its function.
+#[inline]
+fn read_options(
+    projection: Projection,
+    is_explained: bool,
+    ballot: Option<Version>,
+    lease: Option<&Lease>,
+) -> Head<64> {
+    let mut end = Head::<64>::new();
+    end.varint(2, u64::from(projection == Projection::Version));
+    end.varint(3, u64::from(is_explained));
+    if let Projection::RecordUpTo(bytes) = projection {
+        end.varint(4, bytes.into());
+    }
+    if let Some(version) = ballot {
+        end.version(5, version);
+    }
+    if let Some(lease) = lease {
+        end.version(6, lease.holder.id);
+        end.varint(7, u64::from(lease.is_released));
+    }
+    end
 }
 
 /// Appends `Write.receipts`, and `Write.proposal` if there is a base.
