@@ -544,7 +544,7 @@ impl Node {
         let admin = Arc::clone(&self.status) as Arc<dyn AdminActions>;
         let (router, readiness) = grpc::router(Arc::clone(&guard), Arc::clone(&admin), reflection);
         let commands = resp::Port::new(Arc::clone(&guard), self.addresses.grpc.port());
-        self.serve_redis(resp, (&guard, &commands), advertised, &io_threads);
+        self.serve_redis(resp, &guard, &commands, advertised, &io_threads);
         for listener in grpc {
             let stop = self.stop_clients.clone().cancelled_owned();
             let other = Arc::new(Arc::clone(&commands));
@@ -568,7 +568,8 @@ impl Node {
         };
         let port = Arc::new(http::Port::new(
             &guard,
-            (debugging, console),
+            debugging,
+            console,
             self.status.departure.stopping.clone(),
             self.stop_clients.clone(),
         ));

@@ -94,7 +94,8 @@ fn publish(arguments: &FigureArguments, rows: &[String]) -> anyhow::Result<()> {
 async fn start(
     arguments: &FigureArguments,
     name: &str,
-    (first, most): (usize, usize),
+    first: usize,
+    most: usize,
     special: Option<(&'static str, String)>,
     namespaces: Option<Namespaces>,
 ) -> anyhow::Result<Nodes> {

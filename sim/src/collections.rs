@@ -57,14 +57,14 @@ struct Round<'a> {
 /// Runs rounds until the virtual time `until`.
 pub(crate) async fn run(cluster: Cluster, until: Nanos) {
     for number in (0_u64..).take_while(|_| cluster.world().now() < until) {
-        let round = Round::new(&cluster, ("queue", number), *b"col_user");
+        let round = Round::new(&cluster, "queue", number, *b"col_user");
         round.run(until).await;
     }
 }
 
 impl<'a> Round<'a> {
     /// `list` is the prefix of the list's key, and `rng` the name of the random generator.
-    fn new(cluster: &'a Cluster, (list, number): (&str, u64), rng: [u8; 8]) -> Self {
+    fn new(cluster: &'a Cluster, list: &str, number: u64, rng: [u8; 8]) -> Self {
         Self {
             cluster,
             rng: option_rng(cluster.options().seed ^ number << 32, rng),

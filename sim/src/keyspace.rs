@@ -346,7 +346,7 @@ impl Client {
         // Sets are batched only in runs without a planted bug, because batches would bypass the bug.
         let may_join = options.plant.is_none();
         let request =
-            async move { execute(&keyspace, &coordinator, (deadline, may_join), asked).await };
+            async move { execute(&keyspace, &coordinator, deadline, may_join, asked).await };
         let reply = self.cluster.request(node, patience, request);
         reply.await.ok()
     }
@@ -369,7 +369,8 @@ impl Client {
 async fn execute(
     keyspace: &Keyspace,
     coordinator: &Coordinator,
-    (deadline, may_join): (Monotonic, bool),
+    deadline: Monotonic,
+    may_join: bool,
     asked: DatabaseRequest,
 ) -> Result<DatabaseReply, RequestError> {
     coordinator.check_admitting()?;

@@ -76,9 +76,11 @@ pub(crate) async fn run(cluster: Cluster, until: Nanos) {
         };
         for burst in (1..=BURSTS).take_while(|_| world.now() < until) {
             world.sleep(pause_max.mul_f64(rng.random())).await;
-            join_all((0..CLIENTS).map(|client| {
-                round.client((burst, client), rand::SeedableRng::from_rng(&mut rng))
-            }))
+            join_all(
+                (0..CLIENTS).map(|client| {
+                    round.client(burst, client, rand::SeedableRng::from_rng(&mut rng))
+                }),
+            )
             .await;
         }
         world.sleep(LAST_PAUSE).await;
@@ -93,7 +95,7 @@ pub(crate) async fn run(cluster: Cluster, until: Nanos) {
 }
 
 impl Round<'_> {
-    async fn client(&self, (burst, client): (u32, u32), mut rng: SmallRng) {
+    async fn client(&self, burst: u32, client: u32, mut rng: SmallRng) {
         let (running, delay) = (
             self.cluster.running(),
             self.cluster.options().network.delay.0 * 4,

@@ -110,7 +110,8 @@ impl Cluster {
 
     fn run_until(
         &self,
-        (phase, step): (&'static str, Duration),
+        phase: &'static str,
+        step: Duration,
         mut is_over: impl FnMut() -> bool,
     ) -> Result<(), TrafficError> {
         let limit = self.world.now() + nanos(WAIT_LIMIT);
@@ -134,7 +135,7 @@ impl Cluster {
             })
         };
         let is_settled = |node: &Arc<Node>| node.slots().unsettled == 0;
-        self.run_until((phase, WAIT_STEP), || {
+        self.run_until(phase, WAIT_STEP, || {
             self.nodes.iter().all(has_all) && self.nodes.iter().all(is_settled)
         })
     }
@@ -189,7 +190,7 @@ impl Cluster {
             }
         }
         drop(failures);
-        self.run_until(("the load", LOAD_STEP), || failed.is_closed())?;
+        self.run_until("the load", LOAD_STEP, || failed.is_closed())?;
         self.run_for(DEFERRED_WITHIN);
         match failed.try_recv() {
             Ok(outcome) => Err(TrafficError::Request(Box::new(outcome))),

@@ -202,11 +202,11 @@ pub fn key(bytes: Bytes, limits: &Limits) -> Result<Key, Invalid> {
 }
 
 pub fn value(bytes: Bytes, form: Form, limits: &Limits) -> Result<Value, Invalid> {
-    check_size(bytes.len(), (limits.max_value_size, MAX_VALUE_SIZE))?;
+    check_size(bytes.len(), limits.max_value_size, MAX_VALUE_SIZE)?;
     Ok(Value::string(bytes, form))
 }
 
-pub fn check_size(size: usize, (max, setting): (usize, &'static str)) -> Result<(), Invalid> {
+pub fn check_size(size: usize, max: usize, setting: &'static str) -> Result<(), Invalid> {
     if size > max {
         let size = u64::try_from(size).unwrap_or(u64::MAX);
         return Err(Invalid::LargeValue { size, max, setting });
@@ -236,11 +236,13 @@ pub struct Window {
     pub update_grace_millis: u32,
 }
 
-/// Validates a request. The tuple holds the fields `consistency`, `degrade` and `explain` of the message.
+/// Validates a request. `consistency`, `degrade` and `explain` are the fields of the message.
 pub(crate) fn request(
     name: String,
     command: Command,
-    (consistency, degrade, explain): (i32, bool, bool),
+    consistency: i32,
+    degrade: bool,
+    explain: bool,
     window: Window,
     limits: &Limits,
 ) -> Result<Request, Invalid> {

@@ -47,8 +47,10 @@ impl RequestGuard {
     /// [`Self::begin_span`].
     pub(crate) fn context(
         &self,
-        (api, access): (Api, Access),
-        (name, op): (&'static str, Op),
+        api: Api,
+        access: Access,
+        name: &'static str,
+        op: Op,
         headers: &HeaderMap,
         timeout: Result<Option<Duration>, Invalid>,
     ) -> RequestContext {

@@ -91,7 +91,8 @@ impl RequestGuard {
     ) -> impl Future<Output = Result<CommandResult, ApiError>> {
         self.execute_admitted(
             self.admit(Requests::Single(op)),
-            (api, op),
+            api,
+            op,
             arrived,
             span,
             work,
@@ -102,12 +103,13 @@ impl RequestGuard {
     pub(crate) async fn execute_admitted(
         &self,
         admitted: Result<Permit<'_>, ApiError>,
-        (api, op): (Api, Op),
+        api: Api,
+        op: Op,
         arrived: Monotonic,
         span: Option<Box<Span>>,
         work: Pin<&mut impl Future<Output = Result<CommandResult, ApiError>>>,
     ) -> Result<CommandResult, ApiError> {
-        let mut recorder = Recorder::begin(self, (api, op), arrived, 1, span);
+        let mut recorder = Recorder::begin(self, api, op, arrived, 1, span);
         let _permit = match admitted {
             Ok(permit) => permit,
             Err(error) => {
@@ -154,14 +156,15 @@ impl RequestGuard {
     /// is shed. Only then is `span` called, to start the request's tracing span.
     pub(crate) fn shed_if_full(
         &self,
-        (api, op): (Api, Op),
+        api: Api,
+        op: Op,
         arrived: Monotonic,
         span: impl FnOnce() -> Option<Box<Span>>,
     ) -> Option<ApiError> {
         let overloaded = self.admission.rejection_if_full()?;
         self.metrics.requests_shed.get(reason(overloaded)).inc();
         let rejected = Err(overloaded.into());
-        Recorder::begin(self, (api, op), arrived, 1, span()).end(&rejected);
+        Recorder::begin(self, api, op, arrived, 1, span()).end(&rejected);
         rejected.err()
     }
 
@@ -193,7 +196,7 @@ impl RequestGuard {
     }
 
     /// Records requests that have ended with the same code.
-    fn record(&self, (api, op, code): (Api, Op, Code), count: u64, duration: Duration) {
+    fn record(&self, api: Api, op: Op, code: Code, count: u64, duration: Duration) {
         self.metrics.requests.get((api, op, code)).inc_by(count);
         let durations = self.metrics.request_duration.get((api, op));
         durations.observe_each(count, duration);
@@ -271,7 +274,8 @@ struct Recorder<'a> {
 impl<'a> Recorder<'a> {
     fn begin(
         guard: &'a RequestGuard,
-        (api, op): (Api, Op),
+        api: Api,
+        op: Op,
         arrived: Monotonic,
         count: u64,
         span: Option<Box<Span>>,
@@ -319,7 +323,7 @@ impl<'a> Recorder<'a> {
         let Self { guard, api, op, .. } = *self;
         let duration = guard.clock.monotonic().saturating_sub(self.arrived);
         guard.metrics.requests_in_flight.get(api).dec_by(count);
-        guard.record((api, op, code), count, duration);
+        guard.record(api, op, code, count, duration);
         duration
     }
 }
@@ -340,7 +344,7 @@ impl Drop for Recorder<'_> {
         }
         let duration = self.finish(self.count, code);
         if let Some(span) = &self.span {
-            guard.note_exemplar((api, op), span.scope(), duration);
+            guard.note_exemplar(api, op, span.scope(), duration);
         }
         traced::log_finished(self.span.as_deref(), api, op, code, duration);
     }

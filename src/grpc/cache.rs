@@ -72,7 +72,7 @@ impl CacheApi {
     fn note_response(&self, key: &Key, done: &CommandResult) {
         if let Some(caller) = &self.caller {
             self.guard
-                .note_response((&caller.origin, &self.access), key, done);
+                .note_response(&caller.origin, &self.access, key, done);
         }
     }
 
@@ -100,10 +100,15 @@ impl CacheApi {
 
     /// Context of a scan or flush.
     fn context(&self, method: &'static str, op: Op, metadata: &MetadataMap) -> RequestContext {
-        let client = (Api::Grpc, self.access.clone());
         let timeout = grpc_timeout(metadata);
-        self.guard
-            .context(client, (method, op), metadata.as_ref(), timeout)
+        self.guard.context(
+            Api::Grpc,
+            self.access.clone(),
+            method,
+            op,
+            metadata.as_ref(),
+            timeout,
+        )
     }
 
     /// Executes a request on one key before its deadline.
@@ -124,7 +129,7 @@ impl CacheApi {
         self.guard.check_key(&self.access, M::OP, &request.key)?;
         if let Some(caller) = &self.caller {
             self.guard
-                .note_request((&caller.origin, &self.access), &request);
+                .note_request(&caller.origin, &self.access, &request);
         }
         Ok(request)
     }
@@ -246,8 +251,15 @@ impl KeyMessage for pb::SetRequest {
             value: value(bytes, form, limits)?,
             ttl: wire_ttl(self.ttl)?,
         };
-        let options = (self.consistency, self.degrade, self.explain);
-        request(self.key, command, options, window, limits)
+        request(
+            self.key,
+            command,
+            self.consistency,
+            self.degrade,
+            self.explain,
+            window,
+            limits,
+        )
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> pb::SetResponse {
@@ -266,8 +278,15 @@ impl KeyMessage for pb::GetRequest {
     type Response = EncodedGetResponse;
 
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
-        let options = (self.consistency, self.degrade, self.explain);
-        request(self.key, Command::Get, options, window, limits)
+        request(
+            self.key,
+            Command::Get,
+            self.consistency,
+            self.degrade,
+            self.explain,
+            window,
+            limits,
+        )
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> EncodedGetResponse {
@@ -291,8 +310,15 @@ impl KeyMessage for pb::DeleteRequest {
     type Response = pb::DeleteResponse;
 
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
-        let options = (self.consistency, self.degrade, self.explain);
-        request(self.key, Command::Delete, options, window, limits)
+        request(
+            self.key,
+            Command::Delete,
+            self.consistency,
+            self.degrade,
+            self.explain,
+            window,
+            limits,
+        )
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> pb::DeleteResponse {
@@ -312,8 +338,15 @@ impl KeyMessage for pb::ExistsRequest {
     type Response = pb::ExistsResponse;
 
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
-        let options = (self.consistency, self.degrade, self.explain);
-        request(self.key, Command::Exists, options, window, limits)
+        request(
+            self.key,
+            Command::Exists,
+            self.consistency,
+            self.degrade,
+            self.explain,
+            window,
+            limits,
+        )
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> pb::ExistsResponse {

@@ -132,7 +132,7 @@ impl Router {
         let arrived = self.api.now();
         let shed = key_method(uri.path()).and_then(|(method, op)| {
             let span = || guard.begin_span(method, op, &call.headers);
-            guard.shed_if_full((Api::Grpc, op), arrived, span)
+            guard.shed_if_full(Api::Grpc, op, arrived, span)
         });
         let Some(error) = shed else {
             return self.dispatch_call(uri, call).await;

@@ -112,7 +112,8 @@ impl Port {
     #[must_use]
     pub fn new(
         guard: &Arc<RequestGuard>,
-        (debugging, console): (Debugging, Console),
+        debugging: Debugging,
+        console: Console,
         leaving: CancellationToken,
         notice_over: CancellationToken,
     ) -> Self {

@@ -54,8 +54,8 @@ pub(super) async fn read(
             let page = page.transpose()?.and_then(|parameters| parameters.page);
             let key = request.key.clone();
             let read =
-                read_reserved(&guard, Request { trace, ..request }, (page, &mut shape)).await?;
-            guard.note_response((&caller.origin, &caller.access), &key, &read);
+                read_reserved(&guard, Request { trace, ..request }, page, &mut shape).await?;
+            guard.note_response(&caller.origin, &caller.access, &key, &read);
             Ok(read)
         });
         guard.execute(Api::Http, Op::Get, arrived, span, work).await
@@ -108,7 +108,7 @@ pub(super) async fn store(
             options,
             trace,
         };
-        guard.note_request((&caller.origin, &caller.access), &request);
+        guard.note_request(&caller.origin, &caller.access, &request);
         Ok(guard.coordinate(request).await.result?)
     });
     respond(
@@ -156,7 +156,8 @@ pub(super) async fn remove(
 async fn read_reserved(
     guard: &RequestGuard,
     mut request: Request,
-    (page, shape): (Option<PageWanted>, &mut Shape),
+    page: Option<PageWanted>,
+    shape: &mut Shape,
 ) -> Result<CommandResult, ApiError> {
     let (mut room, mut reserved) = (None, 0);
     loop {
@@ -195,7 +196,8 @@ fn body_of(
     let value = &hit.value;
     let page = page.and_then(|it| {
         page_to_json(
-            (value, hit.as_of_millis),
+            value,
+            hit.as_of_millis,
             it.cursor,
             it.count,
             limits.max_value_size,
@@ -229,7 +231,7 @@ fn checked(
         command,
         trace: None,
     };
-    guard.note_request((&caller.origin, &caller.access), &request);
+    guard.note_request(&caller.origin, &caller.access, &request);
     Ok(request)
 }
 

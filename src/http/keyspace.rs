@@ -50,8 +50,14 @@ pub(super) async fn list(
         // The error is passed to `scan`, which returns it, so that the invalid request is counted in the metrics.
         Err(invalid) => (ScanParameters::default(), Err(invalid)),
     };
-    let client = (Api::Http, caller.access);
-    let context = guard.context(client, ("GET /v1/keys", Op::Scan), &headers, timeout);
+    let context = guard.context(
+        Api::Http,
+        caller.access,
+        "GET /v1/keys",
+        Op::Scan,
+        &headers,
+        timeout,
+    );
     let response = match guard.scan(context, parameters).await {
         // The cursor is a string, because many JSON parsers lose precision above 2^53.
         Ok(page) => Json(json!({
@@ -71,8 +77,15 @@ pub(super) async fn flush(
     uri: Uri,
     headers: HeaderMap,
 ) -> Response {
-    let (client, timeout) = ((Api::Http, caller.access), flush_timeout(&uri));
-    let context = guard.context(client, ("POST /v1/flush", Op::Flush), &headers, timeout);
+    let timeout = flush_timeout(&uri);
+    let context = guard.context(
+        Api::Http,
+        caller.access,
+        "POST /v1/flush",
+        Op::Flush,
+        &headers,
+        timeout,
+    );
     let response = match guard.flush(context).await {
         Ok(()) => StatusCode::NO_CONTENT.into_response(),
         Err(error) => responses::refused(&error),

@@ -32,7 +32,8 @@ impl Node {
     pub(super) fn serve_redis(
         &self,
         listeners: RedisListeners,
-        (guard, commands): (&Arc<RequestGuard>, &Arc<resp::Port>),
+        guard: &Arc<RequestGuard>,
+        commands: &Arc<resp::Port>,
         advertised: &Advertised,
         io_threads: &IoThreads,
     ) {

@@ -144,9 +144,16 @@ impl PeerParts {
         let replies = self.wal.write(replies);
         let asked = questions.iter().map(|it| it.slot).collect();
         self.wal.sync_slots(&asked).await.map_err(unavailable)?;
-        let clocks = (self.present_clock(), self.replica.seal());
         let evicts_at_entries = self.replica.evicts_at_entries();
-        Ok(replies.map(|replies| slots::encode_replies(own, clocks, evicts_at_entries, &replies)))
+        Ok(replies.map(|replies| {
+            slots::encode_replies(
+                own,
+                self.present_clock(),
+                self.replica.seal(),
+                evicts_at_entries,
+                &replies,
+            )
+        }))
     }
 
     pub(super) async fn compare_slots(

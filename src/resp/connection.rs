@@ -256,7 +256,7 @@ impl Connection {
                 }
                 Ok(Event::NoReservation(bytes)) => self.await_reservation(bytes).await,
                 Ok(Event::Block(protocol, blocked, span)) => {
-                    let sent = Box::pin(self.block(protocol, (*blocked, span), &token)).await;
+                    let sent = Box::pin(self.block(protocol, *blocked, span, &token)).await;
                     self.note_reply_to(command);
                     sent
                 }

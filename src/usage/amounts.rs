@@ -9,7 +9,7 @@ pub(crate) struct Amounts {
 
 impl Amounts {
     /// What a request stands for, given the weight of its sample, and its received and sent bytes.
-    pub(crate) fn of_sample(weight: u64, (received, sent): (usize, usize)) -> Self {
+    pub(crate) fn of_sample(weight: u64, received: usize, sent: usize) -> Self {
         let one = Self {
             requests: 1.0,
             received_bytes: received as f64,

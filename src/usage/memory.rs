@@ -102,7 +102,8 @@ impl Sizes {
                 rows.push(row(
                     database,
                     &prefix,
-                    (sum.keys.round() as usize, sum.bytes.round() as usize),
+                    sum.keys.round() as usize,
+                    sum.bytes.round() as usize,
                 ));
             } else {
                 self.add_to_parent(database, &prefix, sum);
@@ -112,7 +113,7 @@ impl Sizes {
     }
 }
 
-fn row(database: Database, name: &[u8], (keys, memory_bytes): (usize, usize)) -> pb::KeyGroup {
+fn row(database: Database, name: &[u8], keys: usize, memory_bytes: usize) -> pb::KeyGroup {
     pb::KeyGroup {
         database: database.number().into(),
         name: Bytes::copy_from_slice(name),
@@ -133,11 +134,11 @@ pub(crate) async fn report(store: &Store, now_millis: u64) -> pb::UsageResponse 
         .filter(|(_, it)| it.keys > 0);
     let largest = sizes.largest.iter().map(|(bytes, key)| {
         let (database, name) = Database::of_stored(key);
-        row(database, name, (1, *bytes))
+        row(database, name, 1, *bytes)
     });
     pb::UsageResponse {
         databases: databases
-            .map(|(database, it)| row(database, &[], (it.keys, it.memory_bytes)))
+            .map(|(database, it)| row(database, &[], it.keys, it.memory_bytes))
             .collect(),
         largest_keys: largest.collect(),
         prefixes: sizes.prefix_rows(),

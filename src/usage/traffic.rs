@@ -275,7 +275,7 @@ mod tests {
                 traffic.add(
                     Some(key.as_bytes()),
                     client,
-                    Amounts::of_sample(weight, (0, sent)),
+                    Amounts::of_sample(weight, 0, sent),
                 );
                 samples += 1;
             }

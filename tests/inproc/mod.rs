@@ -102,14 +102,9 @@ impl Caller {
         let mut connection = TcpStream::connect(address).await.expect("the port is open");
         connection.set_nodelay(true).expect("it is TCP");
         let mut hello = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
-        frame(&mut hello, (SETTINGS, 0), 0, &[]);
+        frame(&mut hello, SETTINGS, 0, 0, &[]);
         // Open a large flow-control window, so that it never blocks a response.
-        frame(
-            &mut hello,
-            (WINDOW_UPDATE, 0),
-            0,
-            &(1u32 << 30).to_be_bytes(),
-        );
+        frame(&mut hello, WINDOW_UPDATE, 0, 0, &(1u32 << 30).to_be_bytes());
         connection.write_all(&hello).await.expect("it is open");
         Self {
             connection,
@@ -154,7 +149,7 @@ impl Caller {
                     HEADERS if flags & END_STREAM > 0 => ended += 1,
                     SETTINGS if flags & ACK == 0 => {
                         let mut answer = Vec::new();
-                        frame(&mut answer, (SETTINGS, ACK), 0, &[]);
+                        frame(&mut answer, SETTINGS, ACK, 0, &[]);
                         self.connection
                             .write_all(&answer)
                             .await
@@ -180,7 +175,7 @@ fn header(bytes: &[u8]) -> Option<(u8, u8, usize)> {
     (bytes.len() >= FRAME_HEADER_BYTES + length).then_some((kind, flags, length))
 }
 
-fn frame(bytes: &mut Vec<u8>, (kind, flags): (u8, u8), stream: u32, payload: &[u8]) {
+fn frame(bytes: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, payload: &[u8]) {
     let length = u32::try_from(payload.len()).expect("it is short");
     bytes.extend_from_slice(&length.to_be_bytes()[1..]);
     bytes.extend_from_slice(&[kind, flags]);
@@ -209,6 +204,6 @@ fn call(bytes: &mut Vec<u8>, stream: u32, path: &str, message: &[u8]) {
             .to_be_bytes(),
     );
     data.extend_from_slice(message);
-    frame(bytes, (HEADERS, END_HEADERS), stream, &headers);
-    frame(bytes, (DATA, END_STREAM), stream, &data);
+    frame(bytes, HEADERS, END_HEADERS, stream, &headers);
+    frame(bytes, DATA, END_STREAM, stream, &data);
 }

@@ -15,7 +15,7 @@ const LEAVE_TIME: Duration = Duration::from_secs(75);
 
 /// Lets a fourth node join and leave repeatedly.
 pub(super) async fn joins(arguments: &FigureArguments) -> anyhow::Result<Vec<String>> {
-    let mut nodes = start(arguments, "join", (3, 4), None, None).await?;
+    let mut nodes = start(arguments, "join", 3, 4, None, None).await?;
     refill::fill(&nodes, DATA_MIB, VALUE_BYTES).await?;
     let (mut joined, mut left) = (Vec::new(), Vec::new());
     for run in 0..usize::from(arguments.runs) {

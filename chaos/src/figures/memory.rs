@@ -45,7 +45,7 @@ pub(super) async fn memory(arguments: &FigureArguments) -> anyhow::Result<Vec<St
 
 async fn resident(arguments: &FigureArguments, slots: u16) -> anyhow::Result<Vec<f64>> {
     let special = Some(("cluster.slots", slots.to_string()));
-    let nodes = start(arguments, "memory", (NODES, NODES), special, None).await?;
+    let nodes = start(arguments, "memory", NODES, NODES, special, None).await?;
     let bytes: anyhow::Result<Vec<f64>> = nodes
         .running()
         .into_iter()

@@ -51,7 +51,7 @@ struct Refill {
 /// Measures restarts in a cluster of three nodes, each of which owns all keys. Returns the rows of the results table.
 pub(super) async fn refills(arguments: &FigureArguments) -> anyhow::Result<Vec<String>> {
     let special = Some(("server.cache.max_memory", "8GiB".to_owned()));
-    let mut nodes = start(arguments, "refill", (NODES, NODES), special, None).await?;
+    let mut nodes = start(arguments, "refill", NODES, NODES, special, None).await?;
     fill(&nodes, arguments.data_mib, VALUE_BYTES).await?;
     let mut seen = Vec::new();
     for run in 0..usize::from(arguments.refills) {

@@ -24,7 +24,7 @@ const GRACE_SECONDS: u32 = 5;
 
 /// Time from `kill -9` until every other node reports the member as down.
 pub(super) async fn detection(arguments: &FigureArguments) -> anyhow::Result<Vec<String>> {
-    let mut nodes = start(arguments, "detection", (5, 5), None, None).await?;
+    let mut nodes = start(arguments, "detection", 5, 5, None, None).await?;
     let mut times = Vec::new();
     for run in 0..usize::from(arguments.runs) {
         let index = run % 5;
@@ -93,7 +93,7 @@ pub(super) async fn heal(arguments: &FigureArguments) -> anyhow::Result<Vec<Stri
     }
     let namespaces = Some(Namespaces::new(5)?);
     let special = Some(("cluster.ring_down_grace", format!("{GRACE_SECONDS}s")));
-    let nodes = start(arguments, "heal", (5, 5), special, namespaces).await?;
+    let nodes = start(arguments, "heal", 5, 5, special, namespaces).await?;
     let mut times: [Vec<Duration>; 3] = Default::default();
     for run in 0..usize::from(arguments.runs) {
         nodes.network()?.cut(&[vec![0, 1], vec![2, 3, 4]])?;

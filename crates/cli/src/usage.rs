@@ -51,13 +51,14 @@ fn section(
 fn memory_section(
     title: &str,
     columns: &[&str],
-    rows: (&[KeyGroup], u64),
+    rows: &[KeyGroup],
+    total_bytes: u64,
     names: impl Fn(&KeyGroup) -> Vec<String>,
 ) -> String {
     let row = |it: &KeyGroup| {
         let share = format!(
             "{:.1} %",
-            100.0 * it.memory_bytes as f64 / rows.1.max(1) as f64
+            100.0 * it.memory_bytes as f64 / total_bytes.max(1) as f64
         );
         [
             vec![it.database.to_string()],
@@ -69,7 +70,7 @@ fn memory_section(
     section(
         title,
         &[&["DB"], columns, &[">MEMORY", ">SHARE"]].concat(),
-        rows.0.iter().map(row),
+        rows.iter().map(row),
     )
 }
 
@@ -116,9 +117,9 @@ fn render(usage: &UsageResponse) -> String {
     let (nodes, copies) = (usage.nodes.join(", "), (usage.copies * 10.0).round() / 10.0);
     [
         format!("Reports of {nodes}. Memory is that of one copy, and these nodes have {copies} of each key."),
-        memory_section("Memory by database", &[">KEYS"], (&usage.databases, total), |it| vec![it.keys.to_string()]),
-        memory_section(prefixes, &["PREFIX", ">KEYS"], (&usage.prefixes, total), |it| vec![prefix(it), it.keys.to_string()]),
-        memory_section(largest, &["KEY"], (&usage.largest_keys, total), |it| vec![text(&it.name)]),
+        memory_section("Memory by database", &[">KEYS"], &usage.databases, total, |it| vec![it.keys.to_string()]),
+        memory_section(prefixes, &["PREFIX", ">KEYS"], &usage.prefixes, total, |it| vec![prefix(it), it.keys.to_string()]),
+        memory_section(largest, &["KEY"], &usage.largest_keys, total, |it| vec![text(&it.name)]),
         traffic_section("Keys", &["DB", "KEY"], &usage.busiest_keys, |it| vec![it.database.to_string(), text(&it.key)]),
         traffic_section("Clients", &["ADDRESS", "API", "NAME", "USER"], &usage.clients, |it| [&it.address, &it.api, &it.name, &it.user].map(|it| dash(it)).into()),
         traffic_section("Users", &["USER"], &usage.users, |it| vec![it.user.clone()]),

@@ -193,7 +193,7 @@ impl Outline {
 
     /// The changes of a patch that turns the outlined value into an intent.
     pub fn changes_to_intent(self, id: TransactionId, new: Option<&Content>) -> Vec<u8> {
-        changes_to_intent(self.kind, &encode(id, (Some(self), None), new))
+        changes_to_intent(self.kind, &encode(id, Some(self), None, new))
     }
 }
 
@@ -216,7 +216,7 @@ impl<'a> Intent<'a> {
             Some((Value::Tree(tree), _)) => tree.clone(),
         };
         let outline = old.map(|(value, expires_at)| Outline::of(value, *expires_at));
-        for step in encode(id, (outline, old.map(|it| &it.0)), new).chunks(STEP_BYTES) {
+        for step in encode(id, outline, old.map(|it| &it.0), new).chunks(STEP_BYTES) {
             tree.append(INTENT_SEQUENCE, step);
         }
         Value::Tree(tree)
@@ -288,7 +288,8 @@ impl<'a> Intent<'a> {
 /// The header and the new value. With the old value, the new one is encoded as its changes if these are shorter.
 fn encode(
     id: TransactionId,
-    (outline, old): (Option<Outline>, Option<&Value>),
+    outline: Option<Outline>,
+    old: Option<&Value>,
     new: Option<&Content>,
 ) -> Vec<u8> {
     let value = new.map(|it| &it.0);

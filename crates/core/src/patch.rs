@@ -182,7 +182,7 @@ mod tests {
     #[test]
     fn a_patch_of_a_long_string_has_only_the_changed_bytes() {
         let base = Value::string(vec![b'a'; 2 << 20].into(), Form::Text);
-        let new = base.overwritten(1_000_000, (&[0xff], Form::Bytes), 0);
+        let new = base.overwritten(1_000_000, &[0xff], Form::Bytes, 0);
         let patch = Patch::between((Version::default(), &base), &new).expect("a patch");
         assert!(patch.changes.len() < 50, "{patch:?}");
         assert_eq!(patched(base, &patch.changes), Some(new));

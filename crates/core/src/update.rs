@@ -674,7 +674,7 @@ fn joined_length(
 /// Concatenates two values. The result is text only if both parts are text.
 fn joined(value: &Value, more: &Value, limits: ValueLimits) -> Value {
     let part = more.slice(0..usize::MAX);
-    value.overwritten(value.size(), (&part, more.form()), limits.large_bytes)
+    value.overwritten(value.size(), &part, more.form(), limits.large_bytes)
 }
 
 #[cfg(test)]

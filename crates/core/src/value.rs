@@ -142,7 +142,8 @@ impl Value {
     pub fn overwritten(
         &self,
         offset: usize,
-        (part, form): (&[u8], Form),
+        part: &[u8],
+        form: Form,
         flat_bytes_max: usize,
     ) -> Self {
         let (len, end) = (self.size(), offset + part.len());
@@ -225,7 +226,7 @@ mod tests {
             let (mut value, mut model) = (Value::EMPTY, Vec::new());
             for (offset, part, is_append) in writes {
                 let (offset, part) = (if is_append { model.len() } else { offset }, part.as_bytes());
-                value = value.overwritten(offset, (part, Form::Text), flat_bytes_max);
+                value = value.overwritten(offset, part, Form::Text, flat_bytes_max);
                 model.resize(model.len().max(offset + part.len()), 0);
                 model[offset..][..part.len()].copy_from_slice(part);
                 prop_assert_eq!(value.tree().is_some(), model.len() > flat_bytes_max);

@@ -147,7 +147,7 @@ impl<R: Read> Reader<'_, R> {
                 after(input)?,
             );
             if let Some((name, value)) = name.zip(value) {
-                add_field(builder, (&name, &value), first.or(second), settings);
+                add_field(builder, &name, &value, first.or(second), settings);
             }
             Ok(())
         })
@@ -169,7 +169,8 @@ impl<R: Read> Reader<'_, R> {
             let (name, value) = (elements.text()?, elements.text()?);
             add_field(
                 builder,
-                (&name, &value),
+                &name,
+                &value,
                 has_expiries.then(|| elements.integer()).transpose()?,
                 settings,
             );
@@ -256,7 +257,8 @@ fn add_scored(builder: &mut Builder<SortedSet>, member: &[u8], score: f64) -> Re
 /// `expiry` is a system time. 0 and -1 stand for none.
 fn add_field(
     builder: &mut Builder<Hash>,
-    (name, value): (&[u8], &[u8]),
+    name: &[u8],
+    value: &[u8],
     expiry: Option<i64>,
     settings: Settings,
 ) {

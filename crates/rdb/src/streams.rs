@@ -261,7 +261,7 @@ pub(super) fn write(stream: &Stream, dialect: Dialect) -> Pieces<'_> {
     output::length(stream.groups().len(), &mut out);
     let groups = stream
         .groups()
-        .flat_map(move |(name, group)| write_group((stream, number), name.to_vec(), group));
+        .flat_map(move |(name, group)| write_group(stream, number, name.to_vec(), group));
     Box::new(entries.chain([out]).chain(groups))
 }
 
@@ -323,7 +323,7 @@ fn write_block(entries: &[StreamEntry<'_>], dialect: Dialect, out: &mut Vec<u8>)
     );
 }
 
-fn write_group((stream, number): (&Stream, u8), name: Vec<u8>, group: Group) -> Pieces<'_> {
+fn write_group(stream: &Stream, number: u8, name: Vec<u8>, group: Group) -> Pieces<'_> {
     const ALL: RangeInclusive<StreamId> = StreamId::MIN..=StreamId::MAX;
     let (mut first, ids, group_name) = (
         Vec::new(),

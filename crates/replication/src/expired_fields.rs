@@ -82,9 +82,8 @@ pub async fn run(
         if coordinator.check_admitting().is_ok() {
             let due = coordinator.now_millis().saturating_sub(DELAY_MILLIS);
             let keys = stream::iter(context.store.with_expired_fields(due)).boxed();
-            let free = |key| async {
-                _ = free_fields(&context, (&coordinator, &notifications), key).await
-            };
+            let free =
+                |key| async { _ = free_fields(&context, &coordinator, &notifications, key).await };
             keys.for_each_concurrent(CONCURRENT_MAX, free).await;
         }
     }
@@ -93,7 +92,8 @@ pub async fn run(
 /// Updates a hash until it has no expired fields. Returns `None` if it stops earlier.
 async fn free_fields(
     context: &NodeContext,
-    (coordinator, notifications): (&Coordinator, &Notifications),
+    coordinator: &Coordinator,
+    notifications: &Notifications,
     key: Key,
 ) -> Option<()> {
     yield_to_ready_tasks().await;

@@ -204,8 +204,11 @@ impl Replica {
             } => {
                 return match (vote, receipts) {
                     (Some(vote), Some(list)) => self.accept_proposal(
-                        (key, record, substitute.as_deref()),
-                        (base, list),
+                        key,
+                        record,
+                        substitute.as_deref(),
+                        base,
+                        list,
                         vote,
                         wall_millis,
                     ),
@@ -231,8 +234,14 @@ impl Replica {
                 let record = match (&constructed, substitute) {
                     (Some(Some(constructed)), _) => constructed,
                     (Some(None), Some(substitute)) => {
-                        let write = (key, record.version, (*origin, receipts.as_ref()));
-                        return self.reply_without_value(operation, write, substitute, now_millis);
+                        return self.reply_without_value(
+                            operation,
+                            key,
+                            record.version,
+                            (*origin, receipts.as_ref()),
+                            substitute,
+                            now_millis,
+                        );
                     }
                     _ => record,
                 };
@@ -267,15 +276,17 @@ impl Replica {
                         self.read_plain(key, *projection, *is_peek, function, now_millis, vote)
                     }
                     (None, Some(lease), _) => {
-                        self.lease(key, **lease, *projection, (now_millis, vote))
+                        self.lease(key, **lease, *projection, now_millis, vote)
                     }
                     (Some(ballot), lease, _) => {
                         // A round blocks changes of the configuration, so it needs no second check.
                         return self.promise(
                             key,
-                            ((*ballot, *wants_receipts), lease.as_deref()),
+                            (*ballot, *wants_receipts),
+                            lease.as_deref(),
                             *projection,
-                            (wall_millis, vote),
+                            wall_millis,
+                            vote,
                         );
                     }
                 };
@@ -383,7 +394,7 @@ impl Replica {
             self.store.read(key, now_millis)
         };
         match function {
-            Some(function) => self.evaluate(found, function, projection, (now_millis, vote)),
+            Some(function) => self.evaluate(found, function, projection, now_millis, vote),
             None => read_reply(found, projection, vote),
         }
     }
@@ -449,7 +460,9 @@ impl Replica {
     fn reply_without_value(
         &self,
         operation: &Operation,
-        (key, version, sender): (&Key, Version, Sender<'_>),
+        key: &Key,
+        version: Version,
+        sender: Sender<'_>,
         substitute: &Substitute,
         now_millis: u64,
     ) -> OperationReply {
@@ -483,7 +496,8 @@ impl Replica {
         found: Lookup,
         function: &Bytes,
         projection: Projection,
-        (now_millis, vote): (u64, Vote),
+        now_millis: u64,
+        vote: Vote,
     ) -> ReadReply {
         if let Lookup::Hit(record) = &found
             && !projection.includes(record)
@@ -591,7 +605,8 @@ impl Replica {
     pub fn merge_page(
         &self,
         root_of: impl Fn(Slot) -> Option<u64>,
-        (records, page): (Vec<(Key, Record)>, &Remnants),
+        records: Vec<(Key, Record)>,
+        page: &Remnants,
         now: Now,
     ) -> MergeResult {
         let apply = |store: &Store, key: &Key, record, now_millis| {
@@ -604,7 +619,8 @@ impl Replica {
     pub fn take_over_page(
         &self,
         root_of: impl Fn(Slot) -> Option<u64>,
-        (records, page): (Vec<(Key, Record)>, &Remnants),
+        records: Vec<(Key, Record)>,
+        page: &Remnants,
         now: Now,
     ) -> MergeResult {
         let apply = |store: &Store, key: &Key, record, now_millis| {
@@ -763,9 +779,11 @@ impl Replica {
     fn promise(
         &self,
         key: &Key,
-        (ballot, lease): ((Version, bool), Option<&Lease>),
+        ballot: (Version, bool),
+        lease: Option<&Lease>,
         projection: Projection,
-        (wall_millis, vote): (u64, Vote),
+        wall_millis: u64,
+        vote: Vote,
     ) -> OperationReply {
         if !vote.is_full {
             return OperationReply::Read(ReadReply::Failed(Failure::NotFull));
@@ -801,7 +819,8 @@ impl Replica {
         key: &Key,
         lease: Lease,
         projection: Projection,
-        (now_millis, vote): (u64, Vote),
+        now_millis: u64,
+        vote: Vote,
     ) -> ReadReply {
         let found = match lease.is_released {
             true => Ok(self.store.release(key, lease.holder, now_millis)),

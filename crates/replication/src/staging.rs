@@ -186,15 +186,10 @@ impl Staging {
 
     /// Keeps a value that another node may fetch soon.
     pub fn offer(&self, key: &Key, record: &Record) {
-        self.stage(key, record, (true, None));
+        self.stage(key, record, true, None);
     }
 
-    fn stage(
-        &self,
-        key: &Key,
-        record: &Record,
-        (is_offer, logged): (bool, Option<Arc<LoggedTree>>),
-    ) {
+    fn stage(&self, key: &Key, record: &Record, is_offer: bool, logged: Option<Arc<LoggedTree>>) {
         let state = &mut *lock(&self.state);
         let versions = (state.staged.entry(Bytes::copy_from_slice(key.bytes()))).or_default();
         let (before, used) = (bytes_of(versions), state.tick);
@@ -237,8 +232,14 @@ impl Staging {
     /// Adds the patch of a record to the backlog.
     pub fn remember(&self, key: &Key, record: &Record, patch: &Patch) {
         let state = &mut *lock(&self.state);
-        let limits = (state.tick, self.limits.backlog_bytes_max);
-        (state.backlog).add((key, record.version, record.expires_at), patch, limits);
+        (state.backlog).add(
+            key,
+            record.version,
+            record.expires_at,
+            patch,
+            state.tick,
+            self.limits.backlog_bytes_max,
+        );
     }
 
     /// The stored and the staged values of a key.
@@ -274,7 +275,7 @@ impl Staging {
         )?;
         let record = apply(&held, version, &chain)?;
         // Otherwise each further patch would repeat the chain.
-        self.stage(key, &record, (true, None));
+        self.stage(key, &record, true, None);
         Some(record)
     }
 
@@ -295,7 +296,7 @@ impl Staging {
     pub fn snapshot(&self, key: &Key, version: Version) -> Option<Record> {
         let record = self.store.held_value(key, Some(version));
         let record = record.or_else(|| self.construct(key, version))?;
-        self.stage(key, &record, (false, None));
+        self.stage(key, &record, false, None);
         Some(record)
     }
 
@@ -387,7 +388,7 @@ impl Staging {
     /// Ends the fetch of a key, and stages its result.
     pub fn end_fetch(&self, key: &Key, result: FetchResult, logged: Option<Arc<LoggedTree>>) {
         if let Ok(record) = &result {
-            self.stage(key, record, (false, logged));
+            self.stage(key, record, false, logged);
         }
         let state = &mut *lock(&self.state);
         if let Some(fetch) = state.fetches.remove(&key.bytes()[..]) {

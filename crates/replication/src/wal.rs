@@ -110,7 +110,9 @@ impl Wal {
     /// A WAL that writes nothing until [`resume`](Self::resume) or [`clear`](Self::clear).
     pub fn new(
         disk: Arc<dyn Disk>,
-        (identity, limit, policy): (Identity, SizeLimit, SyncPolicy),
+        identity: Identity,
+        limit: SizeLimit,
+        policy: SyncPolicy,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Self {
@@ -124,7 +126,7 @@ impl Wal {
             state: Mutex::default(),
             marks: Mutex::default(),
             checkpoint: Mutex::default(),
-            writer: Arc::new(Writer::new(disk, (identity, limit), clock, metrics)),
+            writer: Arc::new(Writer::new(disk, identity, limit, clock, metrics)),
         })))
     }
 

@@ -25,7 +25,7 @@ pub(crate) async fn run(cluster: Cluster, until: Nanos) {
     let pause_max = Duration::from_secs(2) * COMMANDS / cluster.options().load.queues;
     for number in (0_u64..).take_while(|_| world.now() < until) {
         let (mut round, began) = (
-            Round::new(&cluster, ("jobs", number), *b"que_user"),
+            Round::new(&cluster, "jobs", number, *b"que_user"),
             world.now(),
         );
         let (list, mut commands) = (round.list.key.clone(), Vec::new());

@@ -78,7 +78,8 @@ impl Deployment {
     /// Starts a node on each host, and waits until they have formed a ring.
     pub(super) async fn form(
         site: &Site,
-        (name, prefix): (&'static str, &'static str),
+        name: &'static str,
+        prefix: &'static str,
         hosts: impl IntoIterator<Item = u16>,
         configure: impl Fn(usize, &mut Config),
     ) -> Result<Self, String> {

@@ -47,7 +47,7 @@ async fn production(
     configure: impl Fn(usize, &mut Config),
 ) -> Result<Deployment, String> {
     let hosts = 0..site.options.topology.nodes;
-    let cluster = Deployment::form(site, ("production", "node"), hosts, configure).await?;
+    let cluster = Deployment::form(site, "production", "node", hosts, configure).await?;
     cluster.fill(0..KEYS).await?;
     Ok(cluster)
 }
@@ -80,7 +80,7 @@ async fn reuse_address(site: &Site) -> Result<(), String> {
     let staging = async || {
         let prefix = if site.one_in(3) { "staging" } else { "node" };
         let hosts = nodes..nodes + 3 + u16::from(site.one_in(2));
-        let cluster = Deployment::form(site, ("staging", prefix), hosts, |_, _| {}).await?;
+        let cluster = Deployment::form(site, "staging", prefix, hosts, |_, _| {}).await?;
         cluster.fill(0..KEYS * 3 / 4).await?;
         Ok::<_, String>(cluster)
     };

@@ -17,7 +17,8 @@ use super::{
 pub(super) fn tamper(
     plant: PlantedBug,
     parts: &PeerParts,
-    (slot, root): (Slot, Option<u64>),
+    slot: Slot,
+    root: Option<u64>,
     write: &mut peer::Write,
 ) -> Option<ReplyChange> {
     let base = write.proposal.as_mut().filter(|_| write.base.is_none())?;

@@ -44,7 +44,7 @@ pub(crate) fn handle_batch(
     let mut changes = BTreeMap::new();
     let split = SplitReads::of(&mut batch);
     for operation in &mut batch.operations {
-        if let Some(change) = tamper(plant, parts, (sender, clock), operation) {
+        if let Some(change) = tamper(plant, parts, sender, clock, operation) {
             changes.insert(operation.token, change);
         }
     }
@@ -81,7 +81,8 @@ pub(crate) fn handle_batch(
 fn tamper(
     plant: PlantedBug,
     parts: &PeerParts,
-    (sender, clock): (u64, u64),
+    sender: u64,
+    clock: u64,
     operation: &mut peer::Operation,
 ) -> Option<ReplyChange> {
     let slot = Slot(u16::try_from(operation.slot).ok()?);
@@ -92,7 +93,7 @@ fn tamper(
             tamper_large_write(plant, parts, root, write)
         }
         Kind::BasedWrite(write) if plant.concerns_proposals() => {
-            proposals::tamper(plant, parts, (slot, root), write)
+            proposals::tamper(plant, parts, slot, root, write)
         }
         Kind::TransactionProposal(proposal) => {
             proposal

@@ -18,7 +18,7 @@ fn cluster_of(size: u16) -> RedisCluster {
     })
 }
 
-fn connect(cluster: &RedisCluster, (one, other): (u16, u16), is_cut: bool) {
+fn connect(cluster: &RedisCluster, one: u16, other: u16, is_cut: bool) {
     let path = Path {
         cut: is_cut,
         ..path(ROUND_TRIP)
@@ -97,14 +97,14 @@ fn a_node_that_is_cut_off_stops_within_a_second_and_catches_up_before_it_resumes
     cluster.execute(1, "SET a 1");
     [1, 2]
         .into_iter()
-        .for_each(|peer| connect(&cluster, (0, peer), true));
+        .for_each(|peer| connect(&cluster, 0, peer, true));
     assert!(local(&cluster, "GET a").is_some());
     run_for(&cluster.world, Duration::from_secs(1));
     assert_eq!(local(&cluster, "GET a"), None);
     assert_eq!(cluster.execute(1, "SET a 2").0, "+OK");
 
     // Only anti-entropy with node 2 can deliver the write, because node 1 keeps the hint.
-    connect(&cluster, (0, 2), false);
+    connect(&cluster, 0, 2, false);
     let first = (0..6000).find_map(|_| local(&cluster, "GET a"));
     assert_eq!(first.as_deref(), Some("$1\r\n2"));
 }
@@ -129,7 +129,7 @@ fn local_reads_continue_while_another_owner_is_down() {
     cluster.execute(1, "SET a 1");
     [0, 1]
         .into_iter()
-        .for_each(|peer| connect(&cluster, (2, peer), true));
+        .for_each(|peer| connect(&cluster, 2, peer, true));
     assert!((0..1000).all(|_| local(&cluster, "GET a").is_some()));
 }
 
@@ -139,7 +139,7 @@ fn a_backlog_of_hints_stops_local_reads_until_it_is_delivered() {
         config.server.resp.reads = Reads::Local;
         config.background.bytes_per_second_max = 64 << 10;
     });
-    connect(&cluster, (0, 1), true);
+    connect(&cluster, 0, 1, true);
     let value = "x".repeat(10_000);
     cluster.execute(
         1,
@@ -155,7 +155,7 @@ fn a_backlog_of_hints_stops_local_reads_until_it_is_delivered() {
         "node 0 cannot know of the hints"
     );
 
-    connect(&cluster, (0, 1), false);
+    connect(&cluster, 0, 1, false);
     assert!((0..3000).any(|_| local(&cluster, "EXISTS last").is_none()));
     let first = (0..6000).find_map(|_| local(&cluster, "EXISTS last"));
     assert_eq!(first.as_deref(), Some(":1"));

@@ -20,16 +20,17 @@ impl RequestGuard {
     /// execute each read without a result separately.
     pub(crate) async fn read_batches(
         &self,
-        labels: (Api, Op),
+        api: Api,
+        op: Op,
         keys: &[Key],
         options: RequestOptions,
     ) -> Vec<BatchedRead> {
         if keys.len() <= BATCH_KEYS_MAX {
-            return self.read_batch(labels, keys, options).await;
+            return self.read_batch(api, op, keys, options).await;
         }
         let batches = keys
             .chunks(BATCH_KEYS_MAX)
-            .map(|it| self.read_batch(labels, it, options));
+            .map(|it| self.read_batch(api, op, it, options));
         join_all(batches).await.into_iter().flatten().collect()
     }
 
@@ -38,7 +39,8 @@ impl RequestGuard {
     /// No read has a result if the node cannot admit them as a group, or at log level debug, where each request is logged.
     pub(crate) async fn read_batch(
         &self,
-        (api, op): (Api, Op),
+        api: Api,
+        op: Op,
         keys: &[Key],
         mut options: RequestOptions,
     ) -> Vec<BatchedRead> {
@@ -49,7 +51,7 @@ impl RequestGuard {
         let Some(_permit) = self.admit_batch(api, keys.len(), &mut options).await else {
             return vec![None; keys.len()];
         };
-        let mut recorder = Recorder::begin(self, (api, op), arrived, keys.len() as u64, None);
+        let mut recorder = Recorder::begin(self, api, op, arrived, keys.len() as u64, None);
         let epoch = self.wal.epoch();
         let reads = pin!(self.coordinator.read_batch(op, keys, options));
         let (mut results, needed) = logged::run(&self.wal, op, reads).await;
@@ -103,7 +105,8 @@ impl RequestGuard {
             .await?;
         let mut recorder = Recorder::begin(
             self,
-            (Api::Resp, Op::Update),
+            Api::Resp,
+            Op::Update,
             arrived,
             keys.len() as u64,
             None,
@@ -143,7 +146,7 @@ impl RequestGuard {
         let mut options = self.default_options(arrived).ok()?;
         let _permit = self.admit_batch(api, sets.len(), &mut options).await?;
         let count = sets.len() as u64;
-        let mut recorder = Recorder::begin(self, (api, Op::Set), arrived, count, None);
+        let mut recorder = Recorder::begin(self, api, Op::Set, arrived, count, None);
         let epoch = self.wal.epoch();
         let batch = pin!(self.coordinator.set_batch(sets, options));
         let (mut results, needed) = logged::run(&self.wal, Op::Set, batch).await;

@@ -102,7 +102,7 @@ impl SingleOwnerRequests<'_> {
         if matches!(command, Command::Set { value, .. } if !self.guard.is_small(value)) {
             return None;
         }
-        self.run((command.op(), 1), |owner| owner.execute(key, command))
+        self.run(command.op(), 1, |owner| owner.execute(key, command))
     }
 
     /// Executes `count` Gets.
@@ -112,12 +112,12 @@ impl SingleOwnerRequests<'_> {
         count: usize,
         execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.run((Op::Get, count), execute)
+        self.run(Op::Get, count, execute)
     }
 
     /// Executes an atomic update of a key. `compute` derives the change from the key's current value.
     pub(crate) fn update(&mut self, key: &Key, compute: Compute<'_>) -> Option<()> {
-        self.run((Op::Update, 1), |owner| owner.update(key, compute))
+        self.run(Op::Update, 1, |owner| owner.update(key, compute))
     }
 
     /// Changes the key's tree in place (see [`SingleOwner::edit`]). After `None`, try [`Self::update`].
@@ -127,16 +127,14 @@ impl SingleOwnerRequests<'_> {
         growth_bytes: usize,
         change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
     ) -> Option<()> {
-        self.run((Op::Update, 1), |owner| {
-            owner.edit(key, growth_bytes, change)
-        })
+        self.run(Op::Update, 1, |owner| owner.edit(key, growth_bytes, change))
     }
 
     pub(crate) fn transact<T>(
         &mut self,
         execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
     ) -> Option<T> {
-        self.run((Op::Update, 1), execute)
+        self.run(Op::Update, 1, execute)
     }
 
     pub(crate) fn value_limits(&self) -> ValueLimits {
@@ -146,7 +144,8 @@ impl SingleOwnerRequests<'_> {
     #[inline]
     fn run<T>(
         &mut self,
-        (op, count): (Op, usize),
+        op: Op,
+        count: usize,
         execute: impl FnOnce(&SingleOwner<'_>) -> Option<T>,
     ) -> Option<T> {
         let position = OPS.iter().position(|it| *it == op)?;
@@ -171,7 +170,7 @@ impl Drop for SingleOwnerRequests<'_> {
         for (op, count) in OPS.into_iter().zip(self.counts) {
             if count > 0 {
                 self.single_owner.count(op, count, duration);
-                guard.record((api, op, Code::Ok), count, duration);
+                guard.record(api, op, Code::Ok, count, duration);
             }
         }
     }

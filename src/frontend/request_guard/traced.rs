@@ -49,12 +49,15 @@ impl RequestGuard {
     }
 
     /// Makes a sampled request the exemplar of the histogram of durations.
-    pub(crate) fn note_exemplar(&self, labels: (Api, Op), trace: &SpanScope, taken: Duration) {
-        self.metrics.request_exemplars.get(labels).note(Exemplar {
-            trace_id: trace.trace_id(),
-            taken,
-            at_millis: self.clock.system_millis(),
-        });
+    pub(crate) fn note_exemplar(&self, api: Api, op: Op, trace: &SpanScope, taken: Duration) {
+        self.metrics
+            .request_exemplars
+            .get((api, op))
+            .note(Exemplar {
+                trace_id: trace.trace_id(),
+                taken,
+                at_millis: self.clock.system_millis(),
+            });
     }
 }
 

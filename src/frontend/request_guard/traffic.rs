@@ -36,7 +36,7 @@ impl Origin {
 
 impl RequestGuard {
     #[inline]
-    pub(crate) fn note_request(&self, (origin, access): (&Origin, &Access), request: &Request) {
+    pub(crate) fn note_request(&self, origin: &Origin, access: &Access, request: &Request) {
         let value_bytes = match &request.command {
             Command::Set { value, .. } => value.size(),
             Command::Update { what, .. } => match &what.1 {
@@ -47,8 +47,8 @@ impl RequestGuard {
         };
         let bytes = request.key.bytes().len() + value_bytes;
         if origin.requests.is_due(bytes) {
-            self.sample((origin, access), &origin.requests, &request.key, |weight| {
-                Amounts::of_sample(weight, (bytes, 0))
+            self.sample(origin, access, &origin.requests, &request.key, |weight| {
+                Amounts::of_sample(weight, bytes, 0)
             });
         }
     }
@@ -56,7 +56,8 @@ impl RequestGuard {
     #[inline]
     pub(crate) fn note_response(
         &self,
-        (origin, access): (&Origin, &Access),
+        origin: &Origin,
+        access: &Access,
         key: &Key,
         done: &CommandResult,
     ) {
@@ -68,14 +69,15 @@ impl RequestGuard {
                 sent_bytes: weight as f64,
                 ..Amounts::default()
             };
-            self.sample((origin, access), &origin.responses, key, amounts);
+            self.sample(origin, access, &origin.responses, key, amounts);
         }
     }
 
     #[cold]
     fn sample(
         &self,
-        (origin, access): (&Origin, &Access),
+        origin: &Origin,
+        access: &Access,
         sampler: &Sampler,
         key: &Key,
         amounts: impl FnOnce(u64) -> Amounts,

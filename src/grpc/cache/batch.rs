@@ -190,7 +190,7 @@ async fn execute_group<M: KeyMessage>(
     // All items have the same options.
     let options = batched.map(|request| request.options).next();
     let results = match options {
-        Some(options) => guard.read_batches((Api::Grpc, M::OP), &keys, options).await,
+        Some(options) => guard.read_batches(Api::Grpc, M::OP, &keys, options).await,
         None => Vec::new(),
     };
     let (mut results, mut singles) = (results.into_iter(), Vec::new());

@@ -41,8 +41,15 @@ impl KeyMessage for pb::UpdateRequest {
             what: Box::new((condition, change)),
             ttl: wire_ttl(self.ttl)?,
         };
-        let options = (self.consistency, false, self.explain);
-        let request = request(self.key, command, options, window, limits)?;
+        let request = request(
+            self.key,
+            command,
+            self.consistency,
+            false,
+            self.explain,
+            window,
+            limits,
+        )?;
         let options = update_options(request.options)?;
         Ok(Request { options, ..request })
     }

@@ -145,7 +145,8 @@ fn value_document(
     let kind = summary::kind_name(&value);
     // JSON needs room for its punctuation.
     let page = collections::page_to_json(
-        (&value, as_of_millis),
+        &value,
+        as_of_millis,
         cursor,
         SHOWN_ELEMENTS,
         SHOWN_BYTES_MAX / 2,
@@ -251,8 +252,14 @@ async fn scan(
         cursor: given.cursor,
         limit: given.limit,
     };
-    let span = ("/api/v1/console/keys", Op::Scan);
-    let context = guard.context((Api::Http, caller.access), span, headers, Ok(None));
+    let context = guard.context(
+        Api::Http,
+        caller.access,
+        "/api/v1/console/keys",
+        Op::Scan,
+        headers,
+        Ok(None),
+    );
     let mut page = guard.scan_all_keys(context, parameters).await?;
     page.keys
         .retain(|key| pattern.as_ref().is_none_or(|it| it.matches(key)));

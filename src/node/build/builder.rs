@@ -266,7 +266,9 @@ impl<'a> Builder<'a> {
             let limit = data_directory::size_limit(config, self.memory_limit_bytes);
             Wal::new(
                 Arc::clone(&directory.disk),
-                (identity, limit, config.persistence.sync),
+                identity,
+                limit,
+                config.persistence.sync,
                 Arc::clone(clock),
                 Arc::clone(&self.metrics),
             )

@@ -164,7 +164,7 @@ impl InProcessClient {
             return replies.pop().map(logged);
         }
         let mut buffer = BytesMut::new();
-        match write_reply(&mut requests, route, (step, protocol), &mut buffer) {
+        match write_reply(&mut requests, route, step, protocol, &mut buffer) {
             Some(()) => Some(logged(Reply::Encoded(buffer.freeze()))),
             None => execute(&mut requests, route, step).map(logged),
         }

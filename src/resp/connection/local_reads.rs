@@ -54,7 +54,7 @@ impl Connection {
             } else {
                 &mut buffer
             };
-            let reply = match write_reply(&mut reads, &route, (step, protocol), out) {
+            let reply = match write_reply(&mut reads, &route, step, protocol, out) {
                 Some(()) if is_next => None,
                 Some(()) => Some(route.counted(Reply::Encoded(buffer.split().freeze()))),
                 None => Some(read(&mut reads, &route, step, is_next)?),
@@ -100,7 +100,7 @@ pub(super) fn read_one(
         .guard
         .begin_local_reads(Api::Resp, now, &*first_key(step)?)?;
     let mut buffer = BytesMut::new();
-    match write_reply(&mut reads, route, (step, protocol), &mut buffer) {
+    match write_reply(&mut reads, route, step, protocol, &mut buffer) {
         Some(()) => Some(Reply::Encoded(buffer.freeze())),
         None => read(&mut reads, route, step, true),
     }

@@ -84,7 +84,8 @@ impl Connection {
     pub(super) async fn block(
         &mut self,
         protocol: Protocol,
-        (blocked, span): (Blocked, Option<Box<Span>>),
+        blocked: Blocked,
+        span: Option<Box<Span>>,
         closing: &CancellationToken,
     ) -> io::Result<()> {
         let (requests, is_muted) = (self.requests(super::ReplyPlace::Next), blocked.is_muted);

@@ -70,7 +70,7 @@ impl Connection {
             }
             let mut queued = std::mem::take(&mut self.queued);
             for next in queued.extract_if(.., |it| it.blocker.is_none()) {
-                self.start(next.place, (next.step, next.span), next.path, context);
+                self.start(next.place, next.step, next.span, next.path, context);
             }
             self.queued = queued;
         }

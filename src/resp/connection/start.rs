@@ -66,7 +66,7 @@ impl Connection {
                     .window
                     .enter(choice.access, next.protocol, next.reservation);
                 self.window.note_order(choice.order);
-                self.start(place, (step, next.span), choice.path, context);
+                self.start(place, step, next.span, choice.path, context);
                 self.push_replies()
             }
         };
@@ -80,7 +80,8 @@ impl Connection {
     pub(super) fn start(
         &mut self,
         place: Place,
-        (step, span): (Step, Option<Box<Span>>),
+        step: Step,
+        span: Option<Box<Span>>,
         path: CommandPath,
         context: &mut Context<'_>,
     ) {
@@ -178,7 +179,8 @@ impl Connection {
             if write_reply(
                 &mut requests,
                 &route,
-                (&next.step, next.protocol),
+                &next.step,
+                next.protocol,
                 self.out.buffer(),
             )
             .is_some()

@@ -48,7 +48,7 @@ impl Connection {
     #[cold]
     fn sample_command(&self) {
         if let Some(weight) = self.command_sampler.take_sample(&self.port.guard.traffic) {
-            let amounts = Amounts::of_sample(weight, (self.arguments.size(), 0));
+            let amounts = Amounts::of_sample(weight, self.arguments.size(), 0);
             self.report(key_of(&self.arguments, weight as usize), amounts);
         }
     }

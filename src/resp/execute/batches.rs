@@ -35,7 +35,7 @@ impl Requests {
         };
         let guard = &self.route.guard;
         let results = match guard.default_options(self.arrived) {
-            Ok(options) => guard.read_batch((Api::Resp, op), &keys, options).await,
+            Ok(options) => guard.read_batch(Api::Resp, op, &keys, options).await,
             Err(_) => vec![None; keys.len()],
         };
         let mut singles = Vec::new();
@@ -79,7 +79,7 @@ impl Requests {
                 .filter(|it| it.0.as_ref().is_err_and(is_leased));
             join_all(repeats.map(async |(result, Set { key, value, ttl })| {
                 *result = self
-                    .ask_after_lease((key, Command::Set { value, ttl }), Detail::ResultOnly)
+                    .ask_after_lease(key, Command::Set { value, ttl }, Detail::ResultOnly)
                     .await
             }))
             .await;
@@ -100,7 +100,7 @@ impl Requests {
         self.place = ReplyPlace::Combined;
         let (guard, mut singles) = (&self.route.guard, Vec::new());
         let results = match guard.default_options(self.arrived) {
-            Ok(options) => guard.read_batch((Api::Resp, Op::Get), &keys, options).await,
+            Ok(options) => guard.read_batch(Api::Resp, Op::Get, &keys, options).await,
             Err(_) => vec![None; keys.len()],
         };
         let mut replies = Vec::with_capacity(keys.len());

@@ -181,7 +181,8 @@ impl Requests {
     /// If reads may have seen a part of a transaction, returns the reply of a transaction that reads the keys instead.
     async fn correct(
         &self,
-        (database, keys): (Database, Keys),
+        database: Database,
+        keys: Keys,
         snapshot: Snapshot,
         caller: Caller,
     ) -> Option<Reply> {
@@ -234,7 +235,7 @@ impl Requests {
         for some in names.chunks(CONCURRENT_MAX) {
             for outcome in self
                 .with_new_deadline()
-                .read_each(database, some, (Command::Exists, detail))
+                .read_each(database, some, Command::Exists, detail)
                 .await
             {
                 match outcome {
@@ -252,7 +253,7 @@ impl Requests {
         );
         match detail {
             Detail::WithTransactions => self
-                .correct((database, Keys::Exist(names)), snapshot, caller)
+                .correct(database, Keys::Exist(names), snapshot, caller)
                 .await
                 .unwrap_or(count),
             _ => count,
@@ -290,7 +291,7 @@ impl Requests {
         let (count, detail) = (names.len(), Self::detail_for(names.len()));
         let mut snapshot = Snapshot::default();
         let values = match self
-            .read_values(database, &names, (detail, &mut snapshot))
+            .read_values(database, &names, detail, &mut snapshot)
             .await
         {
             Ok(values) => values,
@@ -302,7 +303,7 @@ impl Requests {
         }
         let corrected = match detail {
             Detail::WithTransactions => {
-                self.correct((database, Keys::Get(names)), snapshot, caller)
+                self.correct(database, Keys::Get(names), snapshot, caller)
                     .await
             }
             _ => None,
@@ -321,7 +322,8 @@ impl Requests {
             .read_values(
                 rest.database,
                 names,
-                (Detail::ResultOnly, &mut Snapshot::default()),
+                Detail::ResultOnly,
+                &mut Snapshot::default(),
             )
             .await?;
         rest.names.drain(..values.len());
@@ -340,7 +342,8 @@ impl Requests {
         &self,
         database: Database,
         names: &[Bytes],
-        (detail, snapshot): (Detail, &mut Snapshot),
+        detail: Detail,
+        snapshot: &mut Snapshot,
     ) -> Result<Vec<Reply>, ApiError> {
         let guard = &self.route.guard;
         let (mut values, mut bytes) = (Vec::with_capacity(names.len().min(CONCURRENT_MAX)), 0);
@@ -351,7 +354,7 @@ impl Requests {
             }
             for outcome in self
                 .with_new_deadline()
-                .read_each(database, some, (Command::Get, detail))
+                .read_each(database, some, Command::Get, detail)
                 .await
             {
                 let done = outcome?;
@@ -387,7 +390,8 @@ impl Requests {
         &self,
         database: Database,
         names: &[Bytes],
-        (command, detail): (Command, Detail),
+        command: Command,
+        detail: Detail,
     ) -> Vec<Outcome> {
         let Route { guard, tracked, .. } = &*self.route;
         let mut keys = Vec::with_capacity(names.len());
@@ -403,7 +407,7 @@ impl Requests {
         };
         let options = RequestOptions { detail, ..options };
         let results = guard
-            .read_batches((Api::Resp, command.op()), &keys, options)
+            .read_batches(Api::Resp, command.op(), &keys, options)
             .await;
         if !self.route.absent_watches.is_empty() {
             for (key, result) in keys.iter().zip(&results) {
@@ -423,7 +427,7 @@ impl Requests {
             async move {
                 match result {
                     Some(result) => Ok(result?),
-                    None => self.ask_for((key, command), detail).await,
+                    None => self.ask_for(key, command, detail).await,
                 }
             }
         });
@@ -455,7 +459,7 @@ impl Requests {
                 };
                 match command {
                     Command::Delete => requests.delete(key).await,
-                    command => requests.ask_for((key, command), detail).await,
+                    command => requests.ask_for(key, command, detail).await,
                 }
             });
             let some = join_all(some).await;

@@ -19,27 +19,28 @@ use crate::{
 pub(in crate::resp) fn adapt(
     question: &Question,
     answer: Reply,
-    changes: (&Workspace, Database),
+    workspace: &Workspace,
+    database: Database,
     seed: u64,
 ) -> Reply {
     match (question, answer) {
         (Question::Count, Reply::Integer(count)) => {
-            let changes = changes
-                .0
-                .changed_keys(changes.1)
+            let changes = workspace
+                .changed_keys(database)
                 .map(|key| i64::from(key.entry.exists()) - i64::from(key.existed));
             Reply::Integer((count + changes.sum::<i64>()).max(0))
         }
         (Question::Keys(pattern), Reply::Array(names)) => {
             let is_listed = |name: &Bytes, _: &Entry| pattern.matches(name);
-            Reply::Array(adapt_names(names, changes, is_listed, true))
+            Reply::Array(adapt_names(names, workspace, database, is_listed, true))
         }
         (Question::Scan(options), Reply::Array(page)) => {
             let (cursor, names) = parts(page);
             let is_last = cursor == Reply::text("0");
             let names = adapt_names(
                 names,
-                changes,
+                workspace,
+                database,
                 |name, entry| is_scanned(options, name, entry),
                 is_last,
             );
@@ -47,7 +48,7 @@ pub(in crate::resp) fn adapt(
         }
         // A page of SCAN.
         (Question::RandomKey, Reply::Array(page)) => {
-            let mut names = adapt_names(parts(page).1, changes, |_, _| true, true);
+            let mut names = adapt_names(parts(page).1, workspace, database, |_, _| true, true);
             match usize::try_from(seed % names.len().max(1) as u64) {
                 Ok(place) if place < names.len() => names.swap_remove(place),
                 _ => Reply::Null,
@@ -77,7 +78,8 @@ fn is_scanned(options: &ScanOptions, name: &Bytes, entry: &Entry) -> bool {
 /// On the last page, also adds the changed keys that pass it and are missing.
 fn adapt_names(
     mut names: Vec<Reply>,
-    (workspace, database): (&Workspace, Database),
+    workspace: &Workspace,
+    database: Database,
     is_listed: impl Fn(&Bytes, &Entry) -> bool,
     is_last: bool,
 ) -> Vec<Reply> {

@@ -131,7 +131,7 @@ impl Requests {
             false => Detail::ResultOnly,
         };
         let hit = match self
-            .ask_for((key, Command::Evaluate(Arc::clone(function) as _)), detail)
+            .ask_for(key, Command::Evaluate(Arc::clone(function) as _), detail)
             .await
         {
             Ok(done) if done.updated.is_some() => return Some(encoded_reply(done)),

@@ -211,7 +211,8 @@ impl Requests {
     fn ask_tracked(
         &self,
         tracked: Tracked,
-        (key, command): (Key, Command),
+        key: Key,
+        command: Command,
         detail: Detail,
     ) -> BoxFuture<Result<CommandResult, ApiError>> {
         let untracked = self.tracked_by(None);
@@ -219,7 +220,7 @@ impl Requests {
             let request = tracked.begin(&key, &command).await;
             let result = untracked
                 .with_new_deadline()
-                .ask_for((key, command), detail)
+                .ask_for(key, command, detail)
                 .await;
             request.end(result.as_ref().ok());
             result
@@ -250,13 +251,7 @@ impl Requests {
             Err(refusal) => (Err(refusal), self.arrived),
         };
         let outcome = guard
-            .execute_admitted(
-                permit,
-                (Api::Resp, op),
-                self.arrived,
-                None,
-                pin!(work(began)),
-            )
+            .execute_admitted(permit, Api::Resp, op, self.arrived, None, pin!(work(began)))
             .await;
         self.note_exemplar(op);
         outcome
@@ -265,7 +260,7 @@ impl Requests {
     fn note_exemplar(&self, op: Op) {
         if let Some(trace) = &self.trace {
             let taken = trace.now().saturating_sub(self.arrived);
-            (self.route.guard).note_exemplar((Api::Resp, op), trace, taken);
+            (self.route.guard).note_exemplar(Api::Resp, op, trace, taken);
         }
     }
 
@@ -275,23 +270,24 @@ impl Requests {
         key: Key,
         command: Command,
     ) -> impl Future<Output = Result<CommandResult, ApiError>> {
-        self.ask_for((key, command), Detail::ResultOnly)
+        self.ask_for(key, command, Detail::ResultOnly)
     }
 
     /// As [`Requests::ask`], with more than the result.
     pub(in crate::resp) async fn ask_for(
         &self,
-        (key, command): (Key, Command),
+        key: Key,
+        command: Command,
         detail: Detail,
     ) -> Result<CommandResult, ApiError> {
         if let Some(tracked) = &self.route.tracked {
             return self
-                .ask_tracked(tracked.clone(), (key, command), detail)
+                .ask_tracked(tracked.clone(), key, command, detail)
                 .await;
         }
-        match self.ask_once((key.clone(), command.clone()), detail).await {
+        match self.ask_once(key.clone(), command.clone(), detail).await {
             Err(refusal) if is_leased(&refusal) => {
-                Box::pin(self.ask_after_lease((key, command), detail)).await
+                Box::pin(self.ask_after_lease(key, command, detail)).await
             }
             result => result,
         }
@@ -300,12 +296,13 @@ impl Requests {
     /// Repeats a request while a transaction renews the lease of its key, for `server.limits.max_request_timeout`.
     pub(super) async fn ask_after_lease(
         &self,
-        (key, command): (Key, Command),
+        key: Key,
+        command: Command,
         detail: Detail,
     ) -> Result<CommandResult, ApiError> {
         loop {
             let next = self.with_new_deadline();
-            match next.ask_once((key.clone(), command.clone()), detail).await {
+            match next.ask_once(key.clone(), command.clone(), detail).await {
                 Err(refusal)
                     if is_leased(&refusal)
                         && next.arrived
@@ -317,7 +314,8 @@ impl Requests {
 
     fn ask_once(
         &self,
-        (key, command): (Key, Command),
+        key: Key,
+        command: Command,
         detail: Detail,
     ) -> impl Future<Output = Result<CommandResult, ApiError>> {
         let Self { route, trace, .. } = self;
@@ -429,11 +427,11 @@ pub(in crate::resp) fn checked(command: Command, guard: &RequestGuard) -> Result
     if let Command::Set { value, .. } = &command
         && value.size() > guard.limits.smallest_value_limit()
     {
-        let limit = match guard.limits.max_resp_value_size {
+        let (max, setting) = match guard.limits.max_resp_value_size {
             Some(max) => (max, MAX_RESP_VALUE_SIZE),
             None => (guard.limits.max_value_size, MAX_VALUE_SIZE),
         };
-        convert::check_size(value.size(), limit)?;
+        convert::check_size(value.size(), max, setting)?;
     }
     Ok(command)
 }

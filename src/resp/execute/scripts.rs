@@ -262,7 +262,8 @@ impl ScriptStep {
         let call = call_on_one_key(
             script,
             &Arguments::of_parts(&parts),
-            (name.clone(), self.arguments.clone()),
+            name.clone(),
+            self.arguments.clone(),
             is_read_only,
         );
         Some((key, call))
@@ -273,7 +274,8 @@ impl ScriptStep {
 fn call_on_one_key(
     script: Arc<Script>,
     command: &Arguments,
-    (name, arguments): (Bytes, Vec<Bytes>),
+    name: Bytes,
+    arguments: Vec<Bytes>,
     is_read_only: bool,
 ) -> Call {
     let names = vec![name];
@@ -317,7 +319,8 @@ pub(in crate::resp) fn decode(call: ScriptCall, command: &Arguments) -> Result<C
     Ok(call_on_one_key(
         script,
         command,
-        (name.clone(), call.arguments),
+        name.clone(),
+        call.arguments,
         call.is_read_only,
     ))
 }

@@ -59,7 +59,8 @@ pub(in crate::resp) fn first_key(step: &Step) -> Option<Cow<'_, Key>> {
 pub(in crate::resp) fn write_reply(
     requests: &mut SingleOwnerRequests<'_>,
     route: &Route,
-    (step, protocol): (&Step, Protocol),
+    step: &Step,
+    protocol: Protocol,
     out: &mut BytesMut,
 ) -> Option<()> {
     match step {
@@ -67,7 +68,7 @@ pub(in crate::resp) fn write_reply(
             write_values(owner, std::slice::from_ref(key), protocol, out)
         }),
         Step::Each(database, Keys::Get(names), _) => requests.get(names.len(), |owner| {
-            route.get_many_as_single_owner(owner, (*database, names), protocol, out)
+            route.get_many_as_single_owner(owner, *database, names, protocol, out)
         }),
         _ => None,
     }
@@ -115,7 +116,7 @@ fn execute_rare(
         _ if requests.is_slow() => None,
         Step::Script(script, caller) => {
             if let Some((key, call)) = script.known_call() {
-                return execute_script(requests, route, (key, call), *caller);
+                return execute_script(requests, route, key, call, *caller);
             }
             let caller = *caller;
             let Step::Script(script, _) = std::mem::replace(step, Step::Answer(Reply::Null)) else {
@@ -151,7 +152,8 @@ fn execute_rare(
 fn execute_script(
     requests: &mut SingleOwnerRequests<'_>,
     route: &Route,
-    (key, call): (&Key, Call),
+    key: &Key,
+    call: Call,
     caller: Caller,
 ) -> Option<Reply> {
     let reply = if call.is_write {

@@ -134,7 +134,7 @@ impl Step {
     /// Executes the command. Rare commands are boxed, so that the futures of a Get and a Set are small.
     pub(in crate::resp) async fn run(self, requests: Requests) -> Reply {
         match self {
-            Self::Plain(key, command, form) => requests.plain((key, command), form).await,
+            Self::Plain(key, command, form) => requests.plain(key, command, form).await,
             Self::Call(key, call, caller) if call.is_write => {
                 let function = Arc::new(KeyFunction::single(call, caller));
                 requests.change(key, function).await
@@ -146,7 +146,7 @@ impl Step {
     async fn run_rare(self, requests: Requests) -> Reply {
         match self {
             Self::Answer(reply) => reply,
-            Self::Plain(key, command, form) => requests.plain((key, command), form).await,
+            Self::Plain(key, command, form) => requests.plain(key, command, form).await,
             Self::Delete(key) => requests.delete_one(key).await,
             Self::Call(key, call, caller) if call.is_write => {
                 let function = Arc::new(KeyFunction::single(call, caller));
@@ -247,7 +247,7 @@ impl Requests {
 
     /// Executes one request. Reserves memory for a large value in the reply. If no memory is available, the connection
     /// reads the value again after it has written all earlier replies.
-    async fn plain(&self, (key, command): (Key, Command), form: Form) -> Reply {
+    async fn plain(&self, key: Key, command: Command, form: Form) -> Reply {
         let again = matches!(command, Command::Get).then(|| key.clone());
         let reply = match self.ask(key, command).await {
             Ok(done) => form.reply(done),

@@ -96,12 +96,12 @@ impl Relay {
         let (is_cut, known) = (cable.is_cut.subscribe(), target.subscribe());
         let passed = ForwardedDatagrams::default();
         let seen = RecordedTraffic::default();
-        let remembered = (Arc::clone(&passed), seen.clone());
         tasks.spawn(forward_datagrams(
             udp,
             known.clone(),
             is_cut.clone(),
-            remembered,
+            Arc::clone(&passed),
+            seen.clone(),
         ));
         let mut refuses = cable.refuses.subscribe();
         let forwarding = forward_connections(tcp, known, is_cut, seen.clone());
@@ -195,7 +195,8 @@ async fn forward_datagrams(
     socket: UdpSocket,
     target: watch::Receiver<Option<SocketAddr>>,
     is_cut: watch::Receiver<bool>,
-    (passed, seen): (ForwardedDatagrams, RecordedTraffic),
+    passed: ForwardedDatagrams,
+    seen: RecordedTraffic,
 ) {
     let mut datagram = vec![0; 65_536];
     loop {

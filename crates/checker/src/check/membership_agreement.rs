@@ -61,7 +61,7 @@ pub(super) fn check(case: &Case<'_>, verdict_builder: &mut VerdictBuilder<'_>) {
                     for (views, hash) in
                         [(&mut period.members, *members), (&mut period.rings, *ring)]
                     {
-                        views.sample(case, healed_ns, mark.at_ns, (*node, hash), verdict_builder);
+                        views.sample(case, healed_ns, mark.at_ns, *node, hash, verdict_builder);
                     }
                     let named = ring_members.iter().find(|named| left.contains(*named));
                     if let Some(leaver) = named {
@@ -136,7 +136,8 @@ impl Views {
         case: &Case<'_>,
         healed_ns: u64,
         at_ns: u64,
-        (node, hash): (u32, u64),
+        node: u32,
+        hash: u64,
         verdict_builder: &mut VerdictBuilder<'_>,
     ) {
         if at_ns <= self.from_ns {

@@ -103,8 +103,8 @@ impl Screen {
         frame.render_widget(self.table(&rows, nodes.width), nodes);
         let [hot, events] = lists
             .layout(&Layout::horizontal([Constraint::Fill(2), Constraint::Fill(3)]).spacing(2));
-        self.draw_list(frame, ("Hot keys ", model.hot_keys()), hot);
-        self.draw_list(frame, ("Events (UTC) ", model.events()), events);
+        self.draw_list(frame, "Hot keys ", model.hot_keys(), hot);
+        self.draw_list(frame, "Events (UTC) ", model.events(), events);
         let keys = match (self.is_typing, self.filter.as_str()) {
             (true, filter) => format!("filter: {filter}_   Enter keep   Esc clear"),
             (false, "") => "←→ sort   r reverse   / filter   Space pause   q quit".to_owned(),
@@ -166,7 +166,7 @@ impl Screen {
         Table::new(rows.iter().map(row), widths).header(Row::new(titles))
     }
 
-    fn draw_list(&self, frame: &mut Frame<'_>, (title, lines): (&str, Vec<String>), area: Rect) {
+    fn draw_list(&self, frame: &mut Frame<'_>, title: &str, lines: Vec<String>, area: Rect) {
         let lines = lines
             .iter()
             .filter(|it| self.matches(it))

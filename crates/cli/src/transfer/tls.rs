@@ -48,7 +48,8 @@ impl Tls {
     pub(super) fn new<'a>(
         verification: Verification,
         hosts: impl Iterator<Item = &'a str>,
-        (authorities, identity): (&[u8], &[u8]),
+        authorities: &[u8],
+        identity: &[u8],
     ) -> Result<Self, String> {
         let (provider, authorities, mut roots) = (
             crate::security::provider(),

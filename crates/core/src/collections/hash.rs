@@ -189,7 +189,7 @@ impl Hash {
     /// The page of about `count` fields that begins at `cursor`.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<(Bytes, Bytes)> {
         let item = |entry: Entry<'_>| field(&self.table, without_insertion(entry));
-        let mut page = named::scan(&self.table, (cursor, count), || self.iter().collect(), item);
+        let mut page = named::scan(&self.table, cursor, count, || self.iter().collect(), item);
         page.elements.retain(|(name, _)| !self.is_expired(name));
         page
     }

@@ -46,7 +46,8 @@ pub struct JsonPage {
 /// The cursor of a list, a sorted set or a stream is a position, so that its pages are in order. That of a hash or a set is a
 /// cursor of `scan`.
 pub fn page_to_json(
-    (value, now_millis): (&Value, u64),
+    value: &Value,
+    now_millis: u64,
     cursor: u64,
     count: usize,
     bytes_max: usize,

@@ -92,7 +92,8 @@ pub(super) fn fill<'a>(tree: &mut Tree, entries: impl Iterator<Item = (&'a [u8],
 /// returns the elements of a collection that needs only one page.
 pub(super) fn scan<T>(
     table: &Table,
-    (cursor, count): (u64, usize),
+    cursor: u64,
+    count: usize,
     all: impl FnOnce() -> Vec<T>,
     item: impl Fn(Entry<'_>) -> T,
 ) -> Page<T> {

@@ -76,7 +76,7 @@ impl Set {
     /// The page of about `count` members that begins at `cursor`.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<Bytes> {
         let item = |entry: Entry<'_>| member(&self.0, entry);
-        named::scan(&self.0, (cursor, count), || self.iter().collect(), item)
+        named::scan(&self.0, cursor, count, || self.iter().collect(), item)
     }
 }
 

@@ -141,7 +141,7 @@ impl SortedSet {
     /// The page of about `count` members that begins at `cursor`.
     pub fn scan(&self, cursor: u64, count: usize) -> Page<(Bytes, f64)> {
         let item = |entry: Entry<'_>| scored(&self.0, entry);
-        named::scan(&self.0, (cursor, count), || self.iter().collect(), item)
+        named::scan(&self.0, cursor, count, || self.iter().collect(), item)
     }
 
     /// Removes the members at these positions.

@@ -65,7 +65,7 @@ impl Store {
         let mut changes = Changes::with_capacity(keys.len());
         changes.extend(keys.iter().filter_map(|it| self.change_of(it, version)));
         let mut room = Amount::default();
-        let result = self.commit_changes(keys, &mut changes, (version, holder), &mut room);
+        let result = self.commit_changes(keys, &mut changes, version, holder, &mut room);
         self.totals.values.sub(room);
         result
     }
@@ -96,7 +96,8 @@ impl Store {
         &self,
         keys: &[LocalKey<'_>],
         changes: &mut Changes<'_>,
-        (version, holder): (Version, Option<Version>),
+        version: Version,
+        holder: Option<Version>,
         room: &mut Amount,
     ) -> Result<(), NotCommitted> {
         if changes.iter().any(|(_, entry)| entry.is_none()) && self.are_tombstones_full() {
@@ -118,7 +119,7 @@ impl Store {
             for key in keys {
                 let probe = self.probe(key.key);
                 let shard = shards.of(self, &probe);
-                if let Some(state) = check(shard, (key, &probe), (version, holder))? {
+                if let Some(state) = check(shard, key, &probe, version, holder)? {
                     before += state.held;
                     states.push(state);
                 }
@@ -131,7 +132,7 @@ impl Store {
                     .top_up(room, need, self.capacity())
                     .is_none()
             {
-                self.write_all(&mut shards, (changes, &mut states), version);
+                self.write_all(&mut shards, changes, &mut states, version);
                 drop(shards);
                 if may_exceed {
                     self.totals.values.sub(std::mem::take(room));
@@ -159,7 +160,7 @@ impl Store {
     ) -> bool {
         while let Some(lack) = self.totals.values.top_up(room, need, self.capacity()) {
             let first = self.shrink_next.fetch_add(1, Relaxed) % self.shards.len();
-            match self.evict_elsewhere((first, 0..self.shards.len()), lack, spared) {
+            match self.evict_elsewhere(first, 0..self.shards.len(), lack, spared) {
                 Some(freed) => *room += freed,
                 None if self.expire(version.stamp.millis(), RECLAIM_STEP_RECORDS) > 0 => {}
                 None => return false,
@@ -171,7 +172,8 @@ impl Store {
     fn write_all(
         &self,
         shards: &mut Locked<impl DerefMut<Target = Shard>>,
-        (changes, states): (&mut Changes<'_>, &mut States),
+        changes: &mut Changes<'_>,
+        states: &mut States,
         version: Version,
     ) {
         for (probe, _) in changes.iter() {
@@ -200,7 +202,7 @@ impl Store {
             changed_homes |= home;
             let wal = shard.wal.take();
             match entry {
-                Some(entry) => self.put_above_limits(shard, (&probe, state), entry),
+                Some(entry) => self.put_above_limits(shard, &probe, state, entry),
                 None => self.change(shard, |it| it.add_tombstone(&probe, version)),
             }
             shard.wal = wal;
@@ -211,8 +213,10 @@ impl Store {
 /// Checks that a key is as it was read, and that it accepts its change. Returns the state of a key that changes.
 fn check(
     shard: &mut Shard,
-    (key, probe): (&LocalKey<'_>, &Probe<'_>),
-    (version, holder): (Version, Option<Version>),
+    key: &LocalKey<'_>,
+    probe: &Probe<'_>,
+    version: Version,
+    holder: Option<Version>,
 ) -> Result<Option<KeyState>, NotCommitted> {
     if key.newest.is_some_and(|read| shard.newest(probe) != read) {
         return Err(NotCommitted::Conflict);

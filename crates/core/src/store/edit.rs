@@ -22,11 +22,11 @@ impl Store {
         let (mut room, bytes) = (Amount::default(), edit.growth_bytes);
         let lack =
             (self.totals.values).top_up(&mut room, Amount { entries: 0, bytes }, self.capacity());
-        if lack.is_some() || !shard.begin_in_place((&probe, &state), version) {
+        if lack.is_some() || !shard.begin_in_place(&probe, &state, version) {
             self.totals.values.sub(room);
             return false;
         }
-        let after = shard.edit((&probe, &state), version, edit);
+        let after = shard.edit(&probe, &state, version, edit);
         room += state.held;
         self.totals.values.add(after.without(room));
         self.totals.values.sub(room.without(after));

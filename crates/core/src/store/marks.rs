@@ -137,14 +137,14 @@ impl Store {
             let mut shard = lock(self.shard(*slot));
             if let Some(listed) = &listed {
                 let outdated =
-                    self.change(&mut shard, |it| it.retire_unlisted((*slot, *mark), listed));
+                    self.change(&mut shard, |it| it.retire_unlisted(*slot, *mark, listed));
                 (self.totals.values_outdated).fetch_add(outdated as u64, Relaxed);
             }
             self.raise_mark_in(&mut shard, *slot, *mark);
         }
         for (slot, cutoff) in cutoffs {
             let mut shard = lock(self.shard(*slot));
-            shard.doubt_unlisted((*slot, *cutoff), listed.as_deref().unwrap_or_default());
+            shard.doubt_unlisted(*slot, *cutoff, listed.as_deref().unwrap_or_default());
             shard.raise_cutoff(*slot, *cutoff);
         }
     }

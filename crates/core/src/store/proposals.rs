@@ -69,7 +69,7 @@ impl Store {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
         let order = shard.key_state(&probe, ballot, 0).version_order;
-        check_update(&mut shard, &probe, base, (ballot, order), now_millis)?;
+        check_update(&mut shard, &probe, base, ballot, order, now_millis)?;
         self.check_room_for_promise(&shard, shard.promise_of(&probe).is_some())?;
         shard.promise_with_receipts(&probe, ballot, now_millis);
         Ok(())
@@ -86,7 +86,8 @@ impl Store {
         &self,
         key: &Key,
         record: &Record,
-        (base, list): (&Base, &Arc<ReceiptList>),
+        base: &Base,
+        list: &Arc<ReceiptList>,
         now_millis: u64,
     ) -> Applied {
         self.apply(
@@ -112,7 +113,7 @@ impl Store {
             let probe = self.probe(key);
             let shard = shards.of(self, &probe);
             let Some((ballot, list)) = list.map(|it| (it.ballot, it)) else {
-                let _found = compare(shard, &probe, (base, false), now_millis)?;
+                let _found = compare(shard, &probe, base, false, now_millis)?;
                 shard.touch(&probe);
                 continue;
             };
@@ -120,7 +121,7 @@ impl Store {
                 return Err(NotPromised::Leased);
             }
             let order = shard.key_state(&probe, ballot, 0).version_order;
-            check_ballot(shard, &probe, base, (ballot, order), now_millis)?;
+            check_ballot(shard, &probe, base, ballot, order, now_millis)?;
             check_receipts(shard, &probe, list)?;
             self.check_room_for_promise(shard, shard.promise_of(&probe).is_some())?;
         }

@@ -61,7 +61,7 @@ impl Store {
             stored @ Applied::Stored { .. } => stored,
             other => {
                 let mut shard = lock(self.shard(probe.position.slot()));
-                confirm(&mut shard, (&probe, version), other, (sender, now_millis))
+                confirm(&mut shard, &probe, version, other, sender, now_millis)
             }
         }
     }
@@ -77,12 +77,9 @@ impl Store {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
         let order = shard.key_state(&probe, version, 0).version_order;
-        let rejected = rejection(order, &mut shard, &probe, (source_of(sender), now_millis))?;
+        let rejected = rejection(order, &mut shard, &probe, source_of(sender), now_millis)?;
         Some(confirm(
-            &mut shard,
-            (&probe, version),
-            rejected,
-            (sender, now_millis),
+            &mut shard, &probe, version, rejected, sender, now_millis,
         ))
     }
 
@@ -146,9 +143,11 @@ impl Store {
 /// Decides whether an owner confirms a write that it has not stored. It must not if an update may have skipped the write.
 fn confirm(
     shard: &mut Shard,
-    (probe, version): (&Probe<'_>, Version),
+    probe: &Probe<'_>,
+    version: Version,
     rejected: Applied,
-    (sender, now_millis): (Sender<'_>, u64),
+    sender: Sender<'_>,
+    now_millis: u64,
 ) -> Applied {
     let position = probe.position;
     match (rejected, sender) {
@@ -168,7 +167,7 @@ fn confirm(
         }
         _ => return rejected,
     }
-    shard.remember(position, version, (source_of(sender), now_millis));
+    shard.remember(position, version, source_of(sender), now_millis);
     rejected
 }
 

@@ -91,7 +91,7 @@ impl<'s, 'i> Restorer<'s, 'i> {
             Some(value) => self
                 .store
                 .restore_with(position, Some(item.version), |shard| {
-                    self.store.restore_value(shard, &probe, (&item, &value));
+                    self.store.restore_value(shard, &probe, &item, &value);
                 }),
             None => self.store.restore(
                 position,
@@ -133,7 +133,7 @@ impl Store {
                     bytes: Bytes::copy_from_slice(item.bytes),
                     form: item.form,
                 };
-                self.restore_value(shard, &probe(item.key), (&item, &value));
+                self.restore_value(shard, &probe(item.key), &item, &value);
             }
             Item::Tombstone(key, version) => {
                 if Some(version) > shard.floor_of(position.slot()) {
@@ -181,12 +181,7 @@ impl Store {
         while self.evict_above(shard, tolerated) {}
     }
 
-    fn restore_value(
-        &self,
-        shard: &mut Shard,
-        probe: &Probe,
-        (item, value): (&ValueItem<'_>, &Value),
-    ) {
+    fn restore_value(&self, shard: &mut Shard, probe: &Probe, item: &ValueItem<'_>, value: &Value) {
         let entry = Entry {
             value,
             version: item.version,
@@ -195,18 +190,19 @@ impl Store {
             separate: Separate::of_value(probe.bytes, value),
         };
         let state = shard.key_state(probe, entry.version, 0);
-        self.put_above_limits(shard, (probe, &state), entry);
+        self.put_above_limits(shard, probe, &state, entry);
     }
 
     /// Stores a value without a check of its version or of the limits.
     pub(super) fn put_above_limits(
         &self,
         shard: &mut Shard,
-        (probe, state): (&Probe, &KeyState),
+        probe: &Probe,
+        state: &KeyState,
         entry: Entry<'_>,
     ) {
         let after = entry.cost(probe);
-        let tombstone = shard.put((probe, state), entry, Warmth::Hot);
+        let tombstone = shard.put(probe, state, entry, Warmth::Hot);
         self.totals.values.add(after.without(state.held));
         self.totals.values.sub(state.held.without(after));
         self.totals.tombstones.sub(tombstone);

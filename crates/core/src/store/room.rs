@@ -73,7 +73,8 @@ impl Store {
         probe: &Probe<'_>,
         entry: Entry<'_>,
         mut room: Amount,
-        (now_millis, source): (u64, Source),
+        now_millis: u64,
+        source: Source,
     ) -> Applied {
         let is_copy = match source {
             Source::WriteBack(_) | Source::Background(_) | Source::Handoff { .. } => true,
@@ -90,7 +91,7 @@ impl Store {
             let mut shard = lock(self.shard(probe.position.slot()));
             let state = shard.key_state(probe, entry.version, now_millis);
             if let Some(answer) =
-                rejection(state.version_order, &mut shard, probe, (source, now_millis))
+                rejection(state.version_order, &mut shard, probe, source, now_millis)
             {
                 totals.sub(room);
                 return answer;
@@ -100,8 +101,8 @@ impl Store {
             if lack.is_none() || may_exceed || state.has_intent() {
                 room += state.held;
                 totals.add(after.without(room));
-                shard.remember(probe.position, entry.version, (source, now_millis));
-                let tombstone = shard.put((probe, &state), entry, source.warmth());
+                shard.remember(probe.position, entry.version, source, now_millis);
+                let tombstone = shard.put(probe, &state, entry, source.warmth());
                 totals.sub(room.without(after));
                 self.totals.tombstones.sub(tombstone);
                 let replaced = state.is_live;

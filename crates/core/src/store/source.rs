@@ -88,7 +88,8 @@ pub(super) fn rejection(
     version_order: VersionOrder,
     shard: &mut Shard,
     probe: &Probe<'_>,
-    (source, now_millis): (Source, u64),
+    source: Source,
+    now_millis: u64,
 ) -> Option<Applied> {
     match (version_order, source) {
         (VersionOrder::Higher, Source::Client)
@@ -97,7 +98,7 @@ pub(super) fn rejection(
             Some(Applied::Leased)
         }
         (order, Source::Proposal(list, base)) => {
-            bases::rejection(shard, probe, (base, list), order, now_millis)
+            bases::rejection(shard, probe, base, list, order, now_millis)
         }
         (VersionOrder::Higher, Source::Replacement { version, newest })
             if shard.begin_replacement(probe, newest, version) =>
@@ -162,7 +163,8 @@ impl Shard {
         &mut self,
         position: Position,
         version: Version,
-        (source, now_millis): (Source<'_>, u64),
+        source: Source<'_>,
+        now_millis: u64,
     ) {
         match source {
             Source::Client | Source::Replacement { .. } => {}

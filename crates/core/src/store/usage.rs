@@ -131,7 +131,8 @@ impl SizeSample<'_> {
             let range = self.position..Position(Position::first(slot).0 + span as u64);
             let rest = lock(store.shard(slot)).small_sizes(
                 range,
-                (now_millis, &mut budget),
+                now_millis,
+                &mut budget,
                 |key, bytes| found(key, bytes, 1.0 / self.share),
             );
             self.position = rest.unwrap_or(Position::end(slot));

@@ -63,7 +63,7 @@ fn dump(entry: &Entry) -> Reply {
         None => Reply::Null,
         Some(Value::Tree(tree)) if entry.size() > STREAMED_BYTES_MIN => {
             let open = |value| rdb::Dump::new(&value, settings(entry));
-            Streamed::reply((tree, Shape::Encoded, entry.size()), open, |dump| {
+            Streamed::reply(tree, Shape::Encoded, entry.size(), open, |dump| {
                 let pieces = rdb::after_sum(dump.sizes(), |len| Box::new(bulk(len, dump.pieces())));
                 Box::new(pieces.map(|it| Reply::Encoded(it.into())))
             })

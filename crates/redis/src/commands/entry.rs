@@ -329,7 +329,8 @@ impl Entry {
         self.put(
             match present.overwritten(
                 offset,
-                (part, Form::of(part)),
+                part,
+                Form::of(part),
                 self.context.limits.large_bytes,
             ) {
                 // The parts may have become text together.

@@ -99,8 +99,8 @@ const HASHES: Group = Group {
             on_hash(command, move |hash| {
                 let scan = |cursor, count| hash.scan(cursor, count);
                 match options.as_ref().is_ok_and(|it| it.omits_values) {
-                    true => scan_reply((&options, hash.is_empty()), scan, |(name, _)| [name]),
-                    false => scan_reply((&options, hash.is_empty()), scan, |(name, value)| {
+                    true => scan_reply(&options, hash.is_empty(), scan, |(name, _)| [name]),
+                    false => scan_reply(&options, hash.is_empty(), scan, |(name, value)| {
                         [name, value]
                     }),
                 }

@@ -22,16 +22,14 @@ macro_rules! listed {
                 items.extend($items);
                 Reply::$variant(items)
             }
-            Some((tree, bytes)) => {
-                let part = (
-                    tree,
-                    $crate::wire::reply::streamed::Shape::$variant(count),
-                    bytes,
-                );
-                streamed($entry, part, &$collection, move |$collection| {
-                    Box::new($items.flat_map(Item::elements))
-                })
-            }
+            Some((tree, bytes)) => streamed(
+                $entry,
+                tree,
+                $crate::wire::reply::streamed::Shape::$variant(count),
+                bytes,
+                &$collection,
+                move |$collection| Box::new($items.flat_map(Item::elements)),
+            ),
         }
     }};
 }
@@ -75,7 +73,9 @@ pub(super) fn large_part(entry: &Entry, count: usize) -> Option<(&Tree, usize)> 
 /// Lists a snapshot of the entry's collection, which has the type of `_collection`.
 pub(super) fn streamed<T: Collection + Send + Sync + 'static>(
     entry: &Entry,
-    part: (&Tree, Shape, usize),
+    tree: &Tree,
+    shape: Shape,
+    bytes: usize,
     _collection: &T,
     elements: impl Fn(&T) -> Elements<'_> + Send + Sync + 'static,
 ) -> Reply {
@@ -84,5 +84,5 @@ pub(super) fn streamed<T: Collection + Send + Sync + 'static>(
             .unwrap_or_default()
             .at(entry.context().now_millis)
     };
-    Streamed::reply(part, open, elements)
+    Streamed::reply(tree, shape, bytes, open, elements)
 }

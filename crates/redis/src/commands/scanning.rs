@@ -114,7 +114,8 @@ fn cursor(given: &[u8]) -> Option<u64> {
 /// The reply to HSCAN, SSCAN or ZSCAN. `scan` returns the page for a cursor and a count. `parts` converts an element that
 /// matches the pattern.
 pub(crate) fn scan_reply<T, const N: usize>(
-    (options, is_empty): (&Result<ScanOptions, Fault>, bool),
+    options: &Result<ScanOptions, Fault>,
+    is_empty: bool,
     scan: impl FnOnce(u64, usize) -> Page<T>,
     parts: fn(T) -> [Bytes; N],
 ) -> Result<Reply, Fault> {

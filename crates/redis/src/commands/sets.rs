@@ -49,7 +49,7 @@ pub(crate) const GROUPS: &[Group] = &[
                 let options = scan_options(command)?;
                 on_set(command, move |set| {
                     let scan = |cursor, count| set.scan(cursor, count);
-                    scan_reply((&options, set.is_empty()), scan, |member| [member])
+                    scan_reply(&options, set.is_empty(), scan, |member| [member])
                 })
             })
             .options("MATCH COUNT"),

@@ -246,7 +246,7 @@ fn scan(command: &Arguments) -> ParseResult {
         let set = entry.sorted_set()?;
         let scan = |cursor, count| set.scan(cursor, count);
         // ZSCAN returns scores as strings, even in RESP3.
-        scan_reply((&options, set.is_empty()), scan, |(member, score)| {
+        scan_reply(&options, set.is_empty(), scan, |(member, score)| {
             [member, double(score).into()]
         })
     })

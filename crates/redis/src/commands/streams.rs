@@ -97,7 +97,7 @@ fn natural(number: i64) -> usize {
 }
 
 /// The stream, if it has this group. `context` ends the message of the error.
-fn with_group(entry: &Entry, (key, group): (&[u8], &[u8]), context: &str) -> Result<Stream, Fault> {
+fn with_group(entry: &Entry, key: &[u8], group: &[u8], context: &str) -> Result<Stream, Fault> {
     entry
         .stream()?
         .filter(|it| it.group(group).is_some())

@@ -102,9 +102,9 @@ impl Copier {
         } = &self.context;
         let root_of = |slot: Slot| roots.get(&slot).copied();
         while !copy.is_complete() {
-            let merge = |records, page: &_, now| replica.merge_page(root_of, (records, page), now);
+            let merge = |records, page: &_, now| replica.merge_page(root_of, records, page, now);
             let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
-            let page = copy.merge_page(page, (&self.context, &self.limiter), merge);
+            let page = copy.merge_page(page, &self.context, &self.limiter, merge);
             let page = page.await?;
             metrics.repair_bytes.inc_by(page.bytes);
             metrics.repair_records.inc_by(page.merged.stored);

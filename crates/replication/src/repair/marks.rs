@@ -271,7 +271,7 @@ impl Marks {
         }
         for (peer, indexes) in by_peer {
             if self.context.transport.reach(peer.node_id) == LinkState::Up {
-                let compared = self.compare(peer, (candidates, indexes), seal, may_copy);
+                let compared = self.compare(peer, candidates, indexes, seal, may_copy);
                 for (index, cutoff) in compared.await {
                     candidates[index].cutoffs.push(cutoff);
                 }
@@ -283,13 +283,14 @@ impl Marks {
     async fn compare(
         &mut self,
         peer: RingMember,
-        (candidates, mut indexes): (&[Candidate], Vec<usize>),
+        candidates: &[Candidate],
+        mut indexes: Vec<usize>,
         seal: Version,
         may_copy: bool,
     ) -> Vec<Reported> {
         let (mut complete, mut open) = (Vec::new(), BTreeMap::new());
         for _ in 0..COMPARISONS_MAX {
-            let (equal, differing) = self.seal_peer(peer, (candidates, &indexes), seal).await;
+            let (equal, differing) = self.seal_peer(peer, candidates, &indexes, seal).await;
             complete.extend(equal);
             open = BTreeMap::from_iter(differing);
             indexes = open.keys().copied().collect();
@@ -310,7 +311,7 @@ impl Marks {
         {
             indexes.retain(|index| !refused.contains(candidates[*index].slot));
             // If the peer is still in the configuration, it has not deleted the slot during the copy.
-            let (equal, differing) = self.seal_peer(peer, (candidates, &indexes), seal).await;
+            let (equal, differing) = self.seal_peer(peer, candidates, &indexes, seal).await;
             let before_copy = |(index, _): Reported| Some((index, *open.get(&index)?));
             complete.extend(equal.into_iter().chain(differing).filter_map(before_copy));
         }
@@ -322,7 +323,8 @@ impl Marks {
     async fn seal_peer(
         &self,
         peer: RingMember,
-        (candidates, indexes): (&[Candidate], &[usize]),
+        candidates: &[Candidate],
+        indexes: &[usize],
         seal: Version,
     ) -> (Vec<Reported>, Vec<Reported>) {
         let NodeContext {

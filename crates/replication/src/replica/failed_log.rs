@@ -21,7 +21,7 @@ impl Replica {
                 origin: Origin::ValidRead,
                 ..
             } => self
-                .confirm_write_back(operation, (key, record.version), now)
+                .confirm_write_back(operation, key, record.version, now)
                 .unwrap_or(REFUSED),
             Kind::Write { .. }
             | Kind::Transaction(_)
@@ -46,7 +46,8 @@ impl Replica {
     fn confirm_write_back(
         &self,
         operation: &Operation,
-        (key, version): (&Key, Version),
+        key: &Key,
+        version: Version,
         now: Now,
     ) -> Option<OperationReply> {
         let held = match self.store.read_without_access(key, self.now_millis(now)) {

@@ -32,8 +32,11 @@ impl Replica {
     /// Promises and accepts an update in one step.
     pub(super) fn accept_proposal(
         &self,
-        (key, record, substitute): (&Key, &Record, Option<&Substitute>),
-        proposal: (&Base, &Arc<ReceiptList>),
+        key: &Key,
+        record: &Record,
+        substitute: Option<&Substitute>,
+        base: &Base,
+        list: &Arc<ReceiptList>,
         vote: Vote,
         wall_millis: u64,
     ) -> OperationReply {
@@ -44,12 +47,12 @@ impl Replica {
             return refused(Version::default());
         }
         let Some(record) = self.constructed(key, record, substitute) else {
-            return self.reply_without_base(key, record.version, proposal.0, substitute);
+            return self.reply_without_base(key, record.version, base, substitute);
         };
         let now_millis = self.clock.now(wall_millis).millis();
         write_reply(
             self.store
-                .receive_proposal(key, &record, proposal, now_millis),
+                .receive_proposal(key, &record, base, list, now_millis),
             vote,
         )
     }

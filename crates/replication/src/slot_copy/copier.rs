@@ -149,7 +149,8 @@ impl SlotCopy {
     pub(crate) async fn merge_page(
         &mut self,
         mut page: Page,
-        (context, limiter): (&NodeContext, &Mutex<RateLimiter>),
+        context: &NodeContext,
+        limiter: &Mutex<RateLimiter>,
         merge: impl FnOnce(Vec<(Key, Record)>, &Remnants, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
         let (clock, mut bytes) = (&context.clock, page.records.len());

@@ -162,11 +162,11 @@ impl Pull {
                 ..
             } = &self.context;
             let merge = |records, page: &_, now| {
-                replica.take_over_page(|_slot| Some(root), (records, page), now)
+                replica.take_over_page(|_slot| Some(root), records, page, now)
             };
             let page = async {
                 let page = copy.request_page(&self.context).await?;
-                (copy.merge_page(page, (&self.context, &self.limiter), merge)).await
+                (copy.merge_page(page, &self.context, &self.limiter, merge)).await
             };
             match page.await {
                 Ok(page) => {

@@ -220,7 +220,7 @@ impl QueuedCopies {
                 metrics.slot_bytes.inc_by(page.bytes);
                 self.check_drift(page.merged.refused.len())?;
             }
-            self.finish((source, copy), &set, slots).await?;
+            self.finish(source, copy, &set, slots).await?;
         }
         Ok((pages, due))
     }
@@ -253,10 +253,10 @@ impl QueuedCopies {
         let mut tries = 1;
         loop {
             let merge =
-                |records, page: &_, now| replica.take_over_page(roots(slots), (records, page), now);
+                |records, page: &_, now| replica.take_over_page(roots(slots), records, page, now);
             let page = async {
                 let page = with_timeout(&**clock, copy.request_page(&self.context)).await?;
-                (copy.merge_page(page, (&self.context, &self.limiter), merge)).await
+                (copy.merge_page(page, &self.context, &self.limiter, merge)).await
             };
             match page.await {
                 Err(CopyError::Call(_)) if tries < PAGE_TRIES_MAX => {
@@ -279,7 +279,8 @@ impl QueuedCopies {
     /// may have received records after it sent the first pages, so a later round copies the slot again.
     async fn finish(
         &self,
-        (source, mut copy): (RingMember, SlotCopy),
+        source: RingMember,
+        mut copy: SlotCopy,
         set: &SlotSet,
         slots: &BTreeMap<Slot, SlotStatus>,
     ) -> Result<(), CopyError> {

@@ -33,9 +33,12 @@ impl Backlog {
     /// Adds a patch, and drops the oldest ones above `bytes_max`.
     pub(super) fn add(
         &mut self,
-        (key, version, expires_at): (&Key, Version, Option<u64>),
+        key: &Key,
+        version: Version,
+        expires_at: Option<u64>,
         patch: &Patch,
-        (tick, bytes_max): (u64, usize),
+        tick: u64,
+        bytes_max: usize,
     ) {
         let id = (key.hash(), version);
         if patch.base >= version || self.patches.contains_key(&id) {

@@ -32,7 +32,7 @@ fn key() -> Key {
 fn history(count: u64) -> Vec<Record> {
     let mut value = Value::string(vec![b'a'; 100].into(), Form::Text);
     let next = |millis| {
-        value = value.overwritten(value.size(), (b"b", Form::Text), 0);
+        value = value.overwritten(value.size(), b"b", Form::Text, 0);
         Record {
             version: Version::new(Stamp::new(millis, 0), 1),
             expires_at: Some(1000 + millis),

@@ -119,7 +119,8 @@ pub fn decode_questions(
 
 pub fn encode_replies(
     sender: RingMember,
-    (clock, seal): (u64, Option<Version>),
+    clock: u64,
+    seal: Option<Version>,
     evicts_at_entries: u64,
     replies: &[Reply],
 ) -> peer::ExchangeSlotsResponse {

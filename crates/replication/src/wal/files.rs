@@ -108,7 +108,8 @@ impl Files {
     /// Takes over a WAL that was read, and removes its tail. Call [`Self::reopen`] next.
     pub(super) fn resume(
         disk: &dyn Disk,
-        (segments, schedule): (&Segments, Schedule),
+        segments: &Segments,
+        schedule: Schedule,
     ) -> io::Result<Self> {
         let last = segments.last().0;
         for start in segment_starts(disk)? {

@@ -61,7 +61,7 @@ impl Wal {
                 is_recovering: true,
                 ..writer.header(&output.identity, false)
             };
-            let mut files = Files::resume(disk, (&segments, schedule))?;
+            let mut files = Files::resume(disk, &segments, schedule)?;
             let full = match succession {
                 None => match files.reopen(disk, &header) {
                     Err(error) if !is_full(&error) => return Err(error),

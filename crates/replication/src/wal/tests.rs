@@ -68,7 +68,9 @@ impl Node {
         let files = Arc::new(disk.clone());
         let wal = Wal::new(
             files,
-            (identity, limit, SyncPolicy::Second),
+            identity,
+            limit,
+            SyncPolicy::Second,
             clock.clone(),
             metrics.clone(),
         );
@@ -190,7 +192,7 @@ fn change(store: &Store, step: u64, random: &mut StdRng) {
                 .and_then(|it| it.value().cloned());
             let base = held.filter(|it| it.tree().is_some());
             let base = base.unwrap_or_else(|| Value::string(vec![b'x'; 5000].into(), Form::Text));
-            let body = Body::Value(base.overwritten(step as usize % 5000, (b"y", Form::Text), 0));
+            let body = Body::Value(base.overwritten(step as usize % 5000, b"y", Form::Text, 0));
             if store.promise(&key, version(step), NOW).is_ok() {
                 store.update(&key, Record { body, ..record }, NOW);
             }

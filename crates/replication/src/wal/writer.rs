@@ -110,7 +110,8 @@ pub(super) struct Writer {
 impl Writer {
     pub(super) fn new(
         disk: Arc<dyn Disk>,
-        (identity, limit): (Identity, SizeLimit),
+        identity: Identity,
+        limit: SizeLimit,
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
     ) -> Self {

@@ -188,11 +188,11 @@ impl World {
 
     /// Rule 19: an owner becomes full if successors complete a cover.
     pub fn recover(&mut self, id: NodeId) -> bool {
-        let own = (self.member(id), self.former_boots(id));
+        let (own, former_boots) = (self.member(id), self.former_boots(id));
         let has_ended =
             |member| self.bug == Some(Bug::SuccessorsCountEarly) || self.has_ended(id, member);
         let state = self.node(id).state.as_ref();
-        if !state.is_some_and(|it| it.is_recoverable(own, QUORUMS, &has_ended)) {
+        if !state.is_some_and(|it| it.is_recoverable(own, former_boots, QUORUMS, &has_ended)) {
             return false;
         }
         self.node_mut(id)

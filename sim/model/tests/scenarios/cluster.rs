@@ -175,23 +175,24 @@ impl Cluster {
     /// [`deliver`](Self::deliver).
     #[track_caller]
     pub(crate) fn write(&mut self, by: NodeId, key: u8, owners: &str, outcome: Outcome) -> OpId {
-        self.operate((by, Request::Write), key, owners, outcome)
+        self.operate(by, Request::Write, key, owners, outcome)
     }
 
     #[track_caller]
     pub(crate) fn delete(&mut self, by: NodeId, key: u8, owners: &str, outcome: Outcome) -> OpId {
-        self.operate((by, Request::Delete), key, owners, outcome)
+        self.operate(by, Request::Delete, key, owners, outcome)
     }
 
     #[track_caller]
     pub(crate) fn read(&mut self, by: NodeId, key: u8, owners: &str, outcome: Outcome) -> OpId {
-        self.operate((by, Request::Read), key, owners, outcome)
+        self.operate(by, Request::Read, key, owners, outcome)
     }
 
     #[track_caller]
     fn operate(
         &mut self,
-        (coordinator, request): (NodeId, Request),
+        coordinator: NodeId,
+        request: Request,
         key: u8,
         owners: &str,
         outcome: Outcome,

@@ -221,12 +221,17 @@ impl Keyspace {
         }
         let asked = (self.database, command.bytes_from(0));
         if let Some(answer) = self.state.answers.get(&asked) {
-            let changes = (&self.state.workspace, self.database);
             self.questions += 1;
             self.work.note_answer(answer.encoded_bytes());
             let seed = self.seed.wrapping_add(self.questions);
             let seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
-            return pending_keys::adapt(&question, answer.clone(), changes, seed);
+            return pending_keys::adapt(
+                &question,
+                answer.clone(),
+                &self.state.workspace,
+                self.database,
+                seed,
+            );
         }
         let placeholder = match question {
             Question::Scan(_) => Reply::Array(vec![Reply::text("0"), Reply::Array(Vec::new())]),

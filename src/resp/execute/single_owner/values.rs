@@ -55,7 +55,8 @@ impl Route {
     pub(in crate::resp) fn get_many_as_single_owner(
         &self,
         owner: &SingleOwner<'_>,
-        (database, names): (Database, &[Bytes]),
+        database: Database,
+        names: &[Bytes],
         protocol: Protocol,
         out: &mut BytesMut,
     ) -> Option<()> {

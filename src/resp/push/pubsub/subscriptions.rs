@@ -76,7 +76,8 @@ pub(in crate::resp) async fn subscribe(
             count += usize::from(subscribed.insert(topic.clone()));
             confirmation(
                 client,
-                (topic.kind, "subscribe"),
+                topic.kind,
+                "subscribe",
                 Reply::Bytes(topic.name.clone()),
                 count,
             )
@@ -113,13 +114,19 @@ pub(in crate::resp) fn unsubscribe(
     guard.notifications.unsubscribe(&topics, client.id);
     // The messages that have arrived so far precede the confirmations.
     let mut pushes = client.mailbox.take(usize::MAX);
-    let (mut count, verb) = (count_of(&subscribed, kind), (kind, "unsubscribe"));
+    let (mut count, verb) = (count_of(&subscribed, kind), "unsubscribe");
     if topics.is_empty() {
-        pushes.push(confirmation(client, verb, Reply::Null, count));
+        pushes.push(confirmation(client, kind, verb, Reply::Null, count));
     }
     for topic in topics {
         count -= usize::from(subscribed.remove(&topic));
-        pushes.push(confirmation(client, verb, Reply::Bytes(topic.name), count));
+        pushes.push(confirmation(
+            client,
+            kind,
+            verb,
+            Reply::Bytes(topic.name),
+            count,
+        ));
     }
     client.set_subscribed(!subscribed.is_empty());
     Reply::Pushes(pushes)
@@ -147,12 +154,7 @@ fn count_of(subscribed: &BTreeSet<Topic>, kind: TopicKind) -> usize {
     }
 }
 
-fn confirmation(
-    client: &Client,
-    (kind, verb): (TopicKind, &str),
-    name: Reply,
-    count: usize,
-) -> Bytes {
+fn confirmation(client: &Client, kind: TopicKind, verb: &str, name: Reply, count: usize) -> Bytes {
     let prefix = match kind {
         TopicKind::Channel => "",
         TopicKind::Pattern => "p",

@@ -103,6 +103,13 @@ pub(super) fn legal_history(seed: u64, plan: Plan) -> History {
     twin.finish()
 }
 
+/// A request with its options.
+struct Call {
+    request: Request,
+    consistency: Consistency,
+    degrade: Degrade,
+}
+
 impl Twin {
     fn new(seed: u64, plan: Plan) -> Self {
         let mut dice = TestRng::new(seed);
@@ -204,16 +211,25 @@ impl Twin {
         };
         let at = 100 * MILLI + dice.below(span);
         let (node, key) = (dice.below(NODES as u64), dice.below(self.plan.keys));
-        self.start(at, id, (node as u32, key), (request, consistency, degrade));
+        self.start(
+            at,
+            id,
+            node as u32,
+            key,
+            Call {
+                request,
+                consistency,
+                degrade,
+            },
+        );
     }
 
-    fn start(
-        &mut self,
-        at: u64,
-        id: u64,
-        (node, key): (u32, u64),
-        (request, consistency, degrade): (Request, Consistency, Degrade),
-    ) {
+    fn start(&mut self, at: u64, id: u64, node: u32, key: u64, call: Call) {
+        let Call {
+            request,
+            consistency,
+            degrade,
+        } = call;
         let operation = Operation {
             id,
             client: (id % 8) as u32,

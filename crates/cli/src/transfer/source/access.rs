@@ -83,11 +83,11 @@ impl SourceArguments {
                 .find_map(|path| read_pem(Path::new(path)).ok())
         };
         let authorities = authorities.or_else(of_system).unwrap_or_default();
-        let files = (authorities.as_bytes(), identity.as_bytes());
         let tls = Tls::new(
             url.verification,
             url.addresses.iter().map(|it| host_of(it)),
-            files,
+            authorities.as_bytes(),
+            identity.as_bytes(),
         );
         tls.map(Some)
             .map_err(|error| Failure::failed(format!("TLS for the source: {error}")))

@@ -442,7 +442,8 @@ impl SlotState {
     /// `former_boots` (rule 19). If so, the caller calls [`become_full`](Self::become_full).
     pub fn is_recoverable(
         &self,
-        (own, former_boots): (RingMember, &[BootId]),
+        own: RingMember,
+        former_boots: &[BootId],
         quorums: Quorums,
         has_ended: HasEnded<'_>,
     ) -> bool {
@@ -514,7 +515,7 @@ impl SlotState {
         if !complete
             || !walk::is_lost(&reports, quorums, has_ended)
             || walk::may_still_cover(&reports, quorums, has_ended)
-            || self.is_recoverable((own, evidence.former_boots), quorums, has_ended)
+            || self.is_recoverable(own, evidence.former_boots, quorums, has_ended)
         {
             return None;
         }

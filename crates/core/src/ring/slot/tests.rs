@@ -391,14 +391,14 @@ fn a_successor_counts_only_if_the_other_owners_can_form_no_cover() {
         "it may lack writes that B had acknowledged"
     );
     assert!(!pull((&mut b, B_RESTARTED), (&mut a, A)));
-    let successor = (B_RESTARTED, &[B.boot_id][..]);
+    let former = [B.boot_id];
     assert!(
-        !b.is_recoverable(successor, QUORUMS, &|it| it == B),
+        !b.is_recoverable(B_RESTARTED, &former, QUORUMS, &|it| it == B),
         "C may return"
     );
-    assert!(b.is_recoverable(successor, QUORUMS, &|it| it != A));
+    assert!(b.is_recoverable(B_RESTARTED, &former, QUORUMS, &|it| it != A));
     assert!(
-        !b.is_recoverable((B_RESTARTED, &[]), QUORUMS, &|it| it != A),
+        !b.is_recoverable(B_RESTARTED, &[], QUORUMS, &|it| it != A),
         "without the data of B"
     );
 }

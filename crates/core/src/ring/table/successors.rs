@@ -13,9 +13,10 @@ impl SlotTable {
 
     /// Makes this node full in the slots for which successors complete a cover. Returns their number.
     pub fn recover(&mut self) -> usize {
-        let own = (self.own, &self.former_boots[..]);
         let is_recoverable = |state: &SlotState| {
-            state.is_recoverable(own, self.quorums, &|member| self.has_ended(state, member))
+            state.is_recoverable(self.own, &self.former_boots, self.quorums, &|member| {
+                self.has_ended(state, member)
+            })
         };
         let unsettled = self.unsettled.iter();
         let slots =

@@ -16,11 +16,12 @@ const REPEAT_MILLIS: u64 = 1_000;
 pub(in crate::store) fn rejection(
     shard: &mut Shard,
     probe: &Probe<'_>,
-    (base, list): (&Base, &ReceiptList),
+    base: &Base,
+    list: &ReceiptList,
     order: VersionOrder,
     now_millis: u64,
 ) -> Option<Applied> {
-    match check_update(shard, probe, base, (list.ballot, order), now_millis)
+    match check_update(shard, probe, base, list.ballot, order, now_millis)
         .and_then(|()| check_receipts(shard, probe, list))
     {
         Ok(()) => {
@@ -39,11 +40,12 @@ pub(in crate::store) fn check_update(
     shard: &mut Shard,
     probe: &Probe<'_>,
     base: &Base,
-    ballot: (Version, VersionOrder),
+    ballot: Version,
+    order: VersionOrder,
     now_millis: u64,
 ) -> Result<(), NotPromised> {
     match shard.leases.admit(probe.position, None, now_millis) {
-        true => check_ballot(shard, probe, base, ballot, now_millis),
+        true => check_ballot(shard, probe, base, ballot, order, now_millis),
         false => Err(NotPromised::Leased),
     }
 }
@@ -53,10 +55,11 @@ pub(in crate::store) fn check_ballot(
     shard: &Shard,
     probe: &Probe<'_>,
     base: &Base,
-    (ballot, order): (Version, VersionOrder),
+    ballot: Version,
+    order: VersionOrder,
     now_millis: u64,
 ) -> Result<(), NotPromised> {
-    let found = compare(shard, probe, (base, true), now_millis)?;
+    let found = compare(shard, probe, base, true, now_millis)?;
     if let Some(fresh) = shard
         .promise_of(probe)
         .filter(|it| it.keeps_out(ballot, now_millis))
@@ -106,7 +109,8 @@ pub(in crate::store) fn check_receipts(
 pub(in crate::store) fn compare(
     shard: &Shard,
     probe: &Probe<'_>,
-    (base, is_changed): (&Base, bool),
+    base: &Base,
+    is_changed: bool,
     now_millis: u64,
 ) -> Result<Result<Version, Absence>, NotPromised> {
     let found = match shard

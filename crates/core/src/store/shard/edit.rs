@@ -34,7 +34,8 @@ impl Shard {
     #[inline]
     pub(in crate::store) fn begin_in_place(
         &mut self,
-        (probe, state): (&Probe, &KeyState),
+        probe: &Probe,
+        state: &KeyState,
         version: Version,
     ) -> bool {
         matches!(state.version_order, VersionOrder::Higher) && self.begin_unpromised(probe, version)
@@ -48,7 +49,8 @@ impl Shard {
     /// what the value counts afterwards.
     pub(in crate::store) fn edit(
         &mut self,
-        (probe, state): (&Probe, &KeyState),
+        probe: &Probe,
+        state: &KeyState,
         version: Version,
         edit: Edit<'_>,
     ) -> Amount {

@@ -52,11 +52,7 @@ impl Shard {
     }
 
     /// Puts a slot's keys in doubt if their values are not above another owner's cutoff, and are not `listed`.
-    pub(in crate::store) fn doubt_unlisted(
-        &mut self,
-        (slot, cutoff): (Slot, Version),
-        listed: &[u64],
-    ) {
+    pub(in crate::store) fn doubt_unlisted(&mut self, slot: Slot, cutoff: Version, listed: &[u64]) {
         let is_late = |it: &Stored| {
             it.head.is_value()
                 && it.head.version <= cutoff
@@ -103,7 +99,8 @@ impl Shard {
     /// by ghosts with the version of that mark. Keeps decision records. Returns the number of replaced values.
     pub(in crate::store) fn retire_unlisted(
         &mut self,
-        (slot, mark): (Slot, Version),
+        slot: Slot,
+        mark: Version,
         listed: &[u64],
     ) -> usize {
         let is_covered = |head: &Head| match head.has(GHOST) {

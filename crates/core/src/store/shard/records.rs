@@ -223,7 +223,8 @@ impl Shard {
     pub(super) fn insert(
         &mut self,
         (position, old): (Position, Option<Stored>),
-        (queue, head): (Queue, Head),
+        queue: Queue,
+        head: Head,
         contents: (&[u8], &[u8]),
         separate: Option<Separate>,
     ) {

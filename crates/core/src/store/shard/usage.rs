@@ -77,7 +77,8 @@ impl Shard {
     pub(in crate::store) fn small_sizes(
         &self,
         range: Range<Position>,
-        (now_millis, budget): (u64, &mut usize),
+        now_millis: u64,
+        budget: &mut usize,
         mut found: impl FnMut(&[u8], usize),
     ) -> Option<Position> {
         self.visit(range, budget, |stored| {

@@ -199,7 +199,8 @@ impl Fields {
 /// Calls `change` for each of these fields that exists, with its value. Returns the results, with `missing` for the others.
 fn for_each(
     entry: &mut Entry,
-    (names, missing): (&[Bytes], &Reply),
+    names: &[Bytes],
+    missing: &Reply,
     change: impl Fn(&mut Fields, &[u8], Bytes) -> Reply,
 ) -> Result<Reply, Fault> {
     let mut fields = Fields::of(entry)?;
@@ -233,7 +234,7 @@ fn expire(command: &Arguments, name: &'static str, unit: &str) -> ParseResult {
     let parsed = expiry.and_then(|expiry| Ok((expiry, names?)));
     on_hash(command, parsed, move |entry, (expiry, names)| {
         let at = expiry.time(entry)?.unwrap_or_default();
-        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
+        for_each(entry, names, &NO_FIELD, |fields, name, _| {
             Reply::Integer(
                 match condition.holds(fields.hash.expiry_of(name).map(u64::cast_signed), at, 0) {
                     false => 0,
@@ -250,7 +251,7 @@ fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResul
     let names = fields(command, 2, 1, NOT_POSITIVE);
     on_hash(command, names, move |entry, names| {
         let start = start(entry) - entry.context().caller.system_offset;
-        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
+        for_each(entry, names, &NO_FIELD, |fields, name, _| {
             let millis = fields.hash.expiry_of(name).map(|at| {
                 at.cast_signed()
                     .saturating_sub(start)
@@ -271,7 +272,7 @@ fn show(command: &Arguments, unit: Unit, start: fn(&Entry) -> i64) -> ParseResul
 fn persist(command: &Arguments) -> ParseResult {
     let names = fields(command, 2, 1, NOT_POSITIVE);
     on_hash(command, names, move |entry, names| {
-        for_each(entry, (names, &NO_FIELD), |fields, name, _| {
+        for_each(entry, names, &NO_FIELD, |fields, name, _| {
             if fields.persist(name) {
                 Reply::Integer(1)
             } else {
@@ -284,7 +285,7 @@ fn persist(command: &Arguments) -> ParseResult {
 fn get_and_delete(command: &Arguments) -> ParseResult {
     let names = fields(command, 2, 1, NOT_POSITIVE);
     on_hash(command, names, move |entry, names| {
-        for_each(entry, (names, &optional(None)), |fields, name, value| {
+        for_each(entry, names, &optional(None), |fields, name, value| {
             fields.delete(name);
             Reply::Bytes(value)
         })
@@ -364,7 +365,8 @@ fn get_and_expire(command: &Arguments) -> ParseResult {
         let at = options.time(entry)?;
         for_each(
             entry,
-            (&options.parts, &optional(None)),
+            &options.parts,
+            &optional(None),
             |fields, name, value| {
                 if let Some(at) = at {
                     fields.expire(name, at);

@@ -140,7 +140,7 @@ fn whole(stream: &Stream, count: Option<usize>) -> Reply {
                 Reply::Array(
                     stream
                         .groups()
-                        .map(|(name, group)| whole_group(stream, (&name, group), count))
+                        .map(|(name, group)| whole_group(stream, &name, group, count))
                         .collect(),
                 ),
             ),
@@ -149,7 +149,7 @@ fn whole(stream: &Stream, count: Option<usize>) -> Reply {
     Reply::fields(fields)
 }
 
-fn whole_group(stream: &Stream, (name, group): (&[u8], Group), count: usize) -> Reply {
+fn whole_group(stream: &Stream, name: &[u8], group: Group, count: usize) -> Reply {
     let pending = |consumer: Option<&[u8]>| {
         let rows = pending_ids(stream, name, consumer)
             .take(count)

@@ -24,7 +24,7 @@ const ATTEMPTS_PER_CLAIM: usize = 10;
 
 /// The stream of a command `NAME key group`.
 fn stream_of(entry: &Entry, command: &Arguments) -> Result<Stream, Fault> {
-    with_group(entry, (command.get(1), command.get(2)), "")
+    with_group(entry, command.get(1), command.get(2), "")
 }
 
 /// `XACK key group id [id...]`

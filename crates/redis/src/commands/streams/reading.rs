@@ -296,7 +296,7 @@ impl StreamRead {
         for (place, (key, start)) in self.streams.iter().enumerate() {
             let entry = &mut entries[place];
             let listed = match &self.reader {
-                Some(reader) => Reply::Array(reader.read(entry, (key, *start), self.count)?),
+                Some(reader) => Reply::Array(reader.read(entry, key, *start, self.count)?),
                 None => {
                     let stream = entry.stream()?.unwrap_or_default();
                     let first = start.rank(&stream);
@@ -325,20 +325,17 @@ impl Reader {
     fn read(
         &self,
         entry: &mut Entry,
-        (key, start): (&[u8], Start),
+        key: &[u8],
+        start: Start,
         count: usize,
     ) -> Result<Vec<Reply>, Fault> {
-        let before = with_group(
-            entry,
-            (key, &self.group),
-            " in XREADGROUP with GROUP option",
-        )?;
+        let before = with_group(entry, key, &self.group, " in XREADGROUP with GROUP option")?;
         let (mut stream, now) = (before.clone(), now_millis(entry));
         let listed = match start {
             Start::After(id) => id.next().map_or(Vec::new(), |first| {
-                self.read_again((&before, &mut stream), first, (count, now))
+                self.read_again(&before, &mut stream, first, count, now)
             }),
-            _ => self.read_new((&before, &mut stream), (count, now)),
+            _ => self.read_new(&before, &mut stream, count, now),
         };
         let is_active = start == Start::Undelivered && self.acknowledges && !listed.is_empty();
         see_consumer(entry, &mut stream, (&self.group, &self.consumer), is_active);
@@ -354,11 +351,7 @@ impl Reader {
     }
 
     /// Delivers entries that the group has not received.
-    fn read_new(
-        &self,
-        (before, stream): (&Stream, &mut Stream),
-        (count, now): (usize, u64),
-    ) -> Vec<Reply> {
+    fn read_new(&self, before: &Stream, stream: &mut Stream, count: usize, now: u64) -> Vec<Reply> {
         let Some(group) = before.group(&self.group) else {
             return Vec::new();
         };
@@ -382,9 +375,11 @@ impl Reader {
     /// Delivers the pending entries of the consumer again.
     fn read_again(
         &self,
-        (before, stream): (&Stream, &mut Stream),
+        before: &Stream,
+        stream: &mut Stream,
         first: StreamId,
-        (count, now): (usize, u64),
+        count: usize,
+        now: u64,
     ) -> Vec<Reply> {
         let ids = before.pending_ids(&self.group, Some(&self.consumer), first..=StreamId::MAX);
         deliver(ids.take(count).map(

@@ -118,7 +118,7 @@ impl LuaError {
 
 /// Converts an error that a script has caught to the value that the script sees. The error reply of a command becomes a
 /// table if `as_table` is set, and a string otherwise.
-pub(super) fn caught(lua: &Lua, (error, as_table): (Value, bool)) -> mlua::Result<Value> {
+pub(super) fn caught(lua: &Lua, error: Value, as_table: bool) -> mlua::Result<Value> {
     match error {
         Value::Error(error) => match LuaError::of(&error) {
             LuaError::Stopped => Err(*error),

@@ -267,7 +267,7 @@ fn helpers(lua: &Lua, state: &Rc<State>) -> mlua::Result<Table> {
     let helpers = lua.create_table()?;
     let convert = |call: &Call<'_>| -> Result<Value, Failure> {
         let as_table = call.value(2).as_boolean() == Some(true);
-        let error = caught(call.lua, (call.value(1).clone(), as_table))?;
+        let error = caught(call.lua, call.value(1).clone(), as_table)?;
         if error
             .as_string()
             .is_some_and(|it| it.as_bytes().ends_with(OUT_OF_MEMORY.as_bytes()))

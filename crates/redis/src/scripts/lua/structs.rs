@@ -168,7 +168,7 @@ fn pack(call: &Call<'_>) -> Result<LuaString, Failure> {
     let (mut output, mut number) = (Vec::new(), 2);
     while let Some((_, item)) = format.next_item()? {
         output.resize(output.len() + format.padding(output.len(), item), 0);
-        write(call, &format, (item, number), &mut output)?;
+        write(call, &format, item, number, &mut output)?;
         if !matches!(item, Item::Padding) {
             number += 1;
         }
@@ -182,7 +182,8 @@ fn pack(call: &Call<'_>) -> Result<LuaString, Failure> {
 fn write(
     call: &Call<'_>,
     format: &Format<'_>,
-    (item, number): (Item, usize),
+    item: Item,
+    number: usize,
     output: &mut Vec<u8>,
 ) -> Result<(), Failure> {
     let begin = output.len();

@@ -53,7 +53,9 @@ pub struct Streamed {
 impl Streamed {
     /// `open` gets a snapshot of the tree, and `elements` lists its result.
     pub fn reply<T: Send + Sync + 'static>(
-        (tree, shape, bytes): (&Tree, Shape, usize),
+        tree: &Tree,
+        shape: Shape,
+        bytes: usize,
         open: impl FnOnce(Value) -> T,
         elements: impl Fn(&T) -> Elements<'_> + Send + Sync + 'static,
     ) -> Reply {
@@ -91,7 +93,9 @@ pub fn substring(value: &Value, offsets: Range<usize>) -> Reply {
     match value.tree().filter(|_| len > STREAMED_BYTES_MIN) {
         None => Reply::Bytes(value.slice(start..end)),
         Some(tree) => Streamed::reply(
-            (tree, Shape::Encoded, len),
+            tree,
+            Shape::Encoded,
+            len,
             |it| it,
             move |value| {
                 let starts = (start..end).step_by(PIECE_BYTES);

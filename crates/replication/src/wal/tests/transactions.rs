@@ -16,7 +16,7 @@ fn flat(bytes: &'static [u8]) -> Content {
 
 fn large() -> Content {
     (
-        Value::EMPTY.overwritten(0, (&[b'x'; 300], Form::Text), 0),
+        Value::EMPTY.overwritten(0, &[b'x'; 300], Form::Text, 0),
         Some(NOW + 5000),
     )
 }

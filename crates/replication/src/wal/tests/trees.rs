@@ -17,7 +17,7 @@ fn node() -> Node {
 }
 
 fn string(byte: u8) -> Value {
-    Value::EMPTY.overwritten(0, (&[byte; 1000], Form::Text), 0)
+    Value::EMPTY.overwritten(0, &[byte; 1000], Form::Text, 0)
 }
 
 /// Stores a value under the key 0. Returns the bytes that this appends to the log.
@@ -36,7 +36,7 @@ fn store(node: &Node, number: u64, stored: &Value) -> u64 {
 }
 
 fn appended(value: &Value) -> Value {
-    value.overwritten(value.size(), (b"+", Form::Text), 0)
+    value.overwritten(value.size(), b"+", Form::Text, 0)
 }
 
 async fn log_tree(node: &Node, value: &Value) -> Option<Arc<LoggedTree>> {
@@ -132,7 +132,7 @@ async fn parts_are_not_used_after_a_checkpoint_has_made_them_obsolete() {
 #[tokio::test]
 async fn a_tree_waits_until_checkpoints_have_made_room_for_it() {
     let node = Node::new(LIMITS, 200_000);
-    let string = |byte: u64| Value::EMPTY.overwritten(0, (&[byte as u8; 30_000], Form::Text), 0);
+    let string = |byte: u64| Value::EMPTY.overwritten(0, &[byte as u8; 30_000], Form::Text, 0);
     for number in 1..=20 {
         let value = string(number);
         let mut logging = std::pin::pin!(log_tree(&node, &value));

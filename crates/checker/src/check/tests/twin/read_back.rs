@@ -25,8 +25,12 @@ impl Twin {
         };
         for key in 0..read_back {
             for node in 0..NODES as u32 {
-                let terms = (Request::Get, Consistency::Quorum, Degrade::Refuse);
-                self.start(self.now + id * MILLI, id, (node, key), terms);
+                let call = super::Call {
+                    request: Request::Get,
+                    consistency: Consistency::Quorum,
+                    degrade: Degrade::Refuse,
+                };
+                self.start(self.now + id * MILLI, id, node, key, call);
                 id += 1;
             }
         }
