@@ -291,9 +291,17 @@ fn modules_import_only_what_the_arrows_allow() {
     );
 }
 
-/// The folders of the coordinator. Each imports only those before it.
-const COORDINATOR_FOLDERS: [&str; 5] =
-    ["exchange", "plain", "update", "transaction", "single_owner"];
+/// The folders of the coordinator, and `api.rs`, which passes calls on to them. Each imports only those before it.
+const COORDINATOR_FOLDERS: [&str; 8] = [
+    "exchange",
+    "context",
+    "read",
+    "update",
+    "write",
+    "single_owner",
+    "transaction",
+    "api",
+];
 
 #[test]
 fn the_folders_of_the_coordinator_import_in_one_direction() {

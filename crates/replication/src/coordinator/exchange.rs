@@ -10,8 +10,7 @@
 pub(super) mod in_flight;
 pub mod pending;
 pub(super) mod read_batch;
-pub(super) mod recorder;
-mod replica_requests;
+pub(super) mod replica_requests;
 
 use std::sync::Arc;
 

@@ -8,7 +8,7 @@ use thiserror::Error;
 use crate::{
     clock::Monotonic,
     clock_skew::ClockOff,
-    coordinator::{PROMPT_RECORD, explanation::Explanation},
+    coordinator::explanation::Explanation,
     key::Key,
     operation::Projection,
     store::{Body, Value},
@@ -22,6 +22,16 @@ pub(super) const UNKNOWN: UpdateError = UpdateError::Unknown {
     needed: 1,
 };
 pub(super) const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated::OutOfMemory);
+
+/// Largest value in bytes that an owner includes in its first reply to a read. For a larger value, the owner returns
+/// only the version, and the coordinator fetches the record with a second request.
+///
+/// At most `LARGE_READS_MAX` of these fetches run at a time. The memory limit for large responses (`frontend::transit`)
+/// counts a value only after its response has been built, so it does not bound the memory of values that are still
+/// being fetched.
+pub(super) const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
+/// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
+pub(super) const PROMPT_RECORD: Projection = Projection::RecordUpTo(PROMPT_VALUE_BYTES_MAX);
 
 /// How many owners must take part in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -4,22 +4,18 @@
 //! how it was executed). [Local reads](local_reads) use this path too.
 
 pub(super) mod local_reads;
-mod transactions;
 
 use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
 
 use crate::{
     clock::{Monotonic, Now},
     coordinator::{
-        Coordinator, PROMPT_RECORD,
-        exchange::{pending::Token, recorder::Recorder},
-        quorum::QuorumRule,
-        request::{Command, CommandResult, Hit, RequestOptions},
+        Coordinator,
+        request::{Command, CommandResult, Hit, PROMPT_RECORD, RequestOptions},
         single_owner::local_reads::LocalReads,
     },
-    key::{Key, Slot},
-    operation::{Kind, Operation, OwnUpdate, Projection, ReadReply, RecordReply},
-    ring::slot::{SlotConfiguration, Vote},
+    key::Key,
+    operation::{OwnUpdate, Projection},
     store::{Applied, Body, Edit, Record},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
@@ -78,14 +74,6 @@ impl Drop for SingleOwner<'_> {
             }
         }
     }
-}
-
-/// A slot with this node as its only owner, and the time of the request.
-#[derive(Clone, Copy)]
-pub(super) struct SingleOwnerSlot {
-    slot: Slot,
-    configuration: SlotConfiguration,
-    now: Now,
 }
 
 impl SingleOwner<'_> {
@@ -323,106 +311,4 @@ impl Coordinator {
             _changes_blocked: changes_blocked,
         })
     }
-
-    /// Reads a key. Returns `None` if the read needs the general path.
-    pub(super) fn read_at(
-        &self,
-        local: SingleOwnerSlot,
-        key: &Key,
-        projection: Projection,
-        options: RequestOptions,
-    ) -> Option<CommandResult> {
-        match self.lookup_at(local, key, projection, options)? {
-            ReadReply::Holds {
-                held: RecordReply::Whole(record),
-                vote,
-            } if is_complete(vote) => {
-                let version = Some(record.version);
-                let hit = self.hit(record, local.now.wall_millis);
-                Some(CommandResult {
-                    found: hit.is_some(),
-                    hit,
-                    version,
-                    ..CommandResult::default()
-                })
-            }
-            ReadReply::Holds {
-                held: RecordReply::Version(version),
-                vote,
-            } if is_complete(vote) => Some(CommandResult {
-                found: true,
-                version: Some(version),
-                ..CommandResult::default()
-            }),
-            ReadReply::Miss { absence, vote, .. } if is_complete(vote) => Some(CommandResult {
-                version: absence.known(),
-                mark_millis: absence.mark().map_or(0, |it| it.stamp.millis()),
-                ..CommandResult::default()
-            }),
-            _ => None,
-        }
-    }
-
-    /// The slot of a key that only this node owns. Returns `None` if the key has other owners, or if the request is
-    /// sampled or explained.
-    pub(super) fn single_owner_slot(
-        &self,
-        key: &Key,
-        recorder: &Recorder<'_>,
-    ) -> Option<SingleOwnerSlot> {
-        if recorder.is_on() {
-            return None;
-        }
-        self.single_owner_slot_at(key, || self.clock.now())
-    }
-
-    /// The slot of a key that only this node owns. Returns `None` if the key has other owners or a fence, and then
-    /// does not read the clocks.
-    fn single_owner_slot_at(
-        &self,
-        key: &Key,
-        now: impl FnOnce() -> Now,
-    ) -> Option<SingleOwnerSlot> {
-        let (slot, configuration) = self.map.snapshot.of_single_owner(key, self.own)?;
-        (!self.fences.has(key)).then(|| SingleOwnerSlot {
-            slot,
-            configuration,
-            now: now(),
-        })
-    }
-
-    fn lookup_at(
-        &self,
-        local: SingleOwnerSlot,
-        key: &Key,
-        projection: Projection,
-        options: RequestOptions,
-    ) -> Option<ReadReply> {
-        let kind = Kind::Read {
-            key: key.clone(),
-            projection: projection.for_local_copy(),
-            is_explained: false,
-            is_peek: options.detail.is_peek(),
-            avoids_transactions: false,
-            ballot: None,
-            wants_receipts: false,
-            function: None,
-            lease: None,
-        };
-        let operation = Operation {
-            token: Token::NONE.raw(),
-            slot: local.slot,
-            configuration: local.configuration,
-            deadline: options.deadline,
-            trace: None,
-            kind,
-        };
-        let reply = self.transport.execute_own(&operation, local.now)?;
-        let reply = self.in_flight.check_drift(reply, || local.now.wall_millis);
-        Some(reply.into_read())
-    }
-}
-
-fn is_complete(vote: Vote) -> bool {
-    QuorumRule::FullOwner.is_met([vote].into_iter())
 }

@@ -9,19 +9,24 @@ use super::*;
 use crate::{
     clock::LeapClock,
     clock_skew::Sample,
-    coordinator::explanation::{OwnerAnswer, Purpose},
+    coordinator::{
+        context::RequestAttempt,
+        explanation::{OwnerAnswer, Purpose},
+        request::PROMPT_VALUE_BYTES_MAX,
+    },
     hints::PendingHints,
+    key::Slot,
     operation::{Failure, Operation, OperationReply},
     ring::{
         Bootstrap, Ring, RingMember, Shape, slot_snapshot::SlotSnapshot, table::SlotTable,
         zone::ZonedMember,
     },
-    store::{Absence, Form, Lookup, Record, Value},
+    store::{Absence, Body, Form, Lookup, Record, Value},
     telemetry::traces::Tracer,
     test_nodes::{Behaviour, Peers, QUORUMS, coordinator_with, hints_of},
-    transport::Completions,
+    transport::{Completions, LinkState},
     update::{Change, Condition},
-    version::Stamp,
+    version::{Stamp, Version},
     workers::TokioWorkers,
 };
 

@@ -1,6 +1,6 @@
 //! Transactions: atomic changes of several keys. `docs/internals/transactions.md` has the rules.
 //!
-//! A [`Transaction`] is one attempt. Its caller reads keys, computes the changes, and commits them. After a conflict, the
+//! A [`DistributedTransaction`] is one attempt. Its caller reads keys, computes the changes, and commits them. After a conflict, the
 //! caller begins another attempt.
 //!
 //! - `read`: reads and leases keys. `own_copies`: reads this node's copies instead, and confirms them later.
@@ -8,6 +8,7 @@
 //! - `changed`: a key that the transaction changes. `resolve`: replaces the intents by their values.
 //! - `key_rounds`: the rounds on one key.
 //! - `decisions`: the records that hold the outcomes. `intents`: resolves the intents of a failed coordinator.
+//! - `single_owner`: reads and commits without rounds if only this node owns the keys.
 //! - `sequencer`: forwards transactions on contended keys to one node.
 
 mod changed;
@@ -20,17 +21,16 @@ mod proposal;
 mod read;
 mod resolve;
 pub(super) mod sequencer;
+mod single_owner;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 
 use self::key_rounds::Promise;
-pub use self::own_copies::OwnCopies;
-pub(super) use self::resolve::Resolutions;
 use crate::{
     coordinator::{
-        Coordinator, Degrade, Hit, RequestError, RequestOptions, exchange::recorder::Recorder,
+        Coordinator, Degrade, Hit, RequestError, RequestOptions, context::recorder::Recorder,
     },
     intent::Content,
     key::Key,
@@ -44,6 +44,9 @@ use crate::{
     version::Version,
     workers::yield_to_ready_tasks,
 };
+
+pub use self::own_copies::OwnCopies;
+pub(super) use self::resolve::Resolutions;
 
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;
@@ -184,7 +187,7 @@ pub struct Rewritten {
 
 /// One attempt of a transaction. Dropping it releases its leases. If a commit is dropped, its keys stay blocked until the
 /// leases expire.
-pub struct Transaction<'a> {
+pub struct DistributedTransaction<'a> {
     coordinator: &'a Coordinator,
     options: TransactionOptions,
     lease: Lease,
@@ -206,13 +209,13 @@ impl Coordinator {
         &self,
         options: TransactionOptions,
         trace: Option<Arc<SpanScope>>,
-    ) -> Transaction<'_> {
+    ) -> DistributedTransaction<'_> {
         let holder = Holder {
             id: self.next_version(),
             millis: lease_millis(options.conflicts),
             waiting_since: options.waiting_since.map_or(0, |it| it.stamp.raw()),
         };
-        Transaction {
+        DistributedTransaction {
             coordinator: self,
             options,
             lease: Lease {
@@ -235,7 +238,7 @@ fn lease_millis(conflicts: u32) -> u32 {
     LEASE_MILLIS << conflicts.min(LEASE_DOUBLINGS_MAX)
 }
 
-impl<'a> Transaction<'a> {
+impl<'a> DistributedTransaction<'a> {
     /// Whether an attempt after this many conflicts has taken so long that longer leases could help.
     #[must_use]
     pub fn is_slow(taken: Duration, conflicts: u32) -> bool {
@@ -314,7 +317,7 @@ impl<'a> Transaction<'a> {
     }
 }
 
-impl Drop for Transaction<'_> {
+impl Drop for DistributedTransaction<'_> {
     fn drop(&mut self) {
         self.release_leases();
     }

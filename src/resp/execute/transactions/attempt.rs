@@ -63,7 +63,7 @@ pub(super) struct GroupAttempt<'a> {
     requests: &'a Requests,
     group: &'a Arc<Group>,
     plan: &'a mut Plan,
-    transaction: transaction::Transaction<'a>,
+    transaction: transaction::DistributedTransaction<'a>,
     /// For a client with CLIENT TRACKING, a request for each key.
     tracked: Vec<TrackedRequest<'a>>,
 }

@@ -131,7 +131,9 @@ impl Requests {
                 }
                 Err(Unfinished::Conflict) => {
                     let taken = guard.clock.monotonic().saturating_sub(began);
-                    conflicts += u32::from(transaction::Transaction::is_slow(taken, conflicts));
+                    conflicts += u32::from(transaction::DistributedTransaction::is_slow(
+                        taken, conflicts,
+                    ));
                     leased = 0;
                 }
                 Err(unfinished) => return Ended::Failed(unfinished),

@@ -22,7 +22,7 @@ pub(in crate::coordinator) struct ReplicaRequests {
     /// In the order in which they were sent. Times are relative to `since`.
     pub(in crate::coordinator) requests: Vec<ReplicaRequest>,
     /// Set if the client's request is sampled for tracing.
-    pub(super) spans: Option<Arc<ReplicaSpans>>,
+    pub(in crate::coordinator) spans: Option<Arc<ReplicaSpans>>,
 }
 
 impl fmt::Debug for ReplicaRequests {
@@ -86,9 +86,9 @@ impl ReplicaRequests {
 }
 
 /// The common data of the spans of one exchange.
-pub(super) struct ReplicaSpans {
+pub(in crate::coordinator) struct ReplicaSpans {
     pub(in crate::coordinator) scope: Arc<SpanScope>,
-    pub(super) family: u64,
+    pub(in crate::coordinator) family: u64,
     pub(in crate::coordinator) key_hash: KeyValue,
     pub(in crate::coordinator) slot: Slot,
 }

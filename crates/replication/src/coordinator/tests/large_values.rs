@@ -1,7 +1,7 @@
 //! Tests of requests that fetch a large value. The tests take the place of the task that fetches.
 
 use super::*;
-use crate::{coordinator::exchange::recorder::Recorder, staging::NotFetched, test_nodes::record};
+use crate::{coordinator::context::recorder::Recorder, staging::NotFetched, test_nodes::record};
 
 #[tokio::test]
 async fn a_transfer_continues_at_another_owner_if_its_source_fails_after_the_deadline() {
@@ -14,7 +14,7 @@ async fn a_transfer_continues_at_another_owner_if_its_source_fails_after_the_dea
         .position(|it| it.node_id == NODES[1])
         .expect("an owner");
     let options = world.options(500);
-    let attempt = Attempt::new(&placement, &key, options, &recorder);
+    let attempt = RequestAttempt::new(&placement, &key, options, &recorder);
     let fetches = async {
         assert_eq!(staging.next_wanted().await.source, NODES[1]);
         staging.note_fetch_size(&key, 512 << 20);

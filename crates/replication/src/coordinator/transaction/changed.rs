@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use super::{Dependency, KeyChange, Observed, key_rounds::Promise};
 use crate::{
-    coordinator::Placement, intent::Content, key::Key, receipts::ReceiptList, store::Record,
-    version::Version,
+    coordinator::placement::Placement, intent::Content, key::Key, receipts::ReceiptList,
+    store::Record, version::Version,
 };
 
 /// A key that the transaction changes.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::{join, join3};
 
 use super::{
-    Dependency, KeyChange, Observed, PROMISED_KEYS_MAX, Rewritten, Setback, Transaction,
+    Dependency, DistributedTransaction, KeyChange, Observed, PROMISED_KEYS_MAX, Rewritten, Setback,
     TransactionKey, all_of,
     changed::Changed,
     in_waves,
@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     coordinator::{
-        PROMPT_RECORD, RequestError, Unavailable,
+        RequestError, Unavailable,
+        request::PROMPT_RECORD,
         transaction::decisions::{Claim, RECORD_LIFE},
     },
     intent::{Decision, Intent, Outcome, TransactionId},
@@ -24,7 +25,7 @@ use crate::{
     telemetry::Op,
 };
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     /// Stores all changes or none, if all keys are still as they were read. `keys` has each key that was read, once.
     ///
     /// # Errors

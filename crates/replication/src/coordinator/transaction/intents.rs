@@ -8,7 +8,9 @@ use futures_util::future::join_all;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Attempt, Coordinator, SETTLE_TIMEOUT, request::RequestOptions,
+        Coordinator,
+        context::{RequestAttempt, SETTLE_TIMEOUT},
+        request::RequestOptions,
         update::rounds::RoundsOutcome,
     },
     intent::{Intent, Outcome},
@@ -39,7 +41,7 @@ impl Coordinator {
     /// The future is boxed because it runs updates itself.
     pub(in crate::coordinator) fn resolve_abandoned<'a>(
         &'a self,
-        attempt: Attempt<'a>,
+        attempt: RequestAttempt<'a>,
         record: &'a Record,
     ) -> RoundsFuture<'a> {
         Box::pin(async move {
@@ -58,7 +60,7 @@ impl Coordinator {
             let content = intent.resolved(outcome).filter(|_| !is_unknown);
             let resolved = Record::of_content(*ballot, content);
             let patch = self.patch(attempt, record, &resolved);
-            let attempt = Attempt {
+            let attempt = RequestAttempt {
                 substitute: patch.as_ref(),
                 ..attempt
             };

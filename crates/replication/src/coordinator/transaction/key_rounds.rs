@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
-use super::{Setback, Transaction};
+use super::{DistributedTransaction, Setback};
 use crate::{
     coordinator::{
-        Attempt, PROMPT_RECORD, Placement, RequestOptions, Unavailable,
+        RequestOptions, Unavailable,
+        context::RequestAttempt,
+        placement::Placement,
         quorum::{Newest, OnNewer, WriteOutcome},
+        request::PROMPT_RECORD,
         update::rounds::PrepareResult,
     },
     intent::{Intent, Outcome, Outline, TransactionId},
@@ -98,7 +101,7 @@ impl Answer {
 
 const LATE: UpdateError = UpdateError::NotApplied(NotUpdated::Late);
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     pub(super) fn lease_of(&self, round: Round) -> Option<Lease> {
         Some(match round {
             Round::Lease => self.lease,
@@ -150,10 +153,10 @@ impl Transaction<'_> {
                     it
                 }
             });
-            let attempt = Attempt {
+            let attempt = RequestAttempt {
                 ballot: ballot.as_ref(),
                 lease: lease.as_ref(),
-                ..Attempt::new(&placement, key, options, &recorder)
+                ..RequestAttempt::new(&placement, key, options, &recorder)
             };
             match coordinator
                 .prepare_round(attempt, requirement, wanted)
@@ -208,10 +211,10 @@ impl Transaction<'_> {
             return Ok(());
         }
         let (recorder, lease) = (self.round_recorder(), self.lease_of(answer.round));
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             ballot: Some(&answer.ballot).filter(|_| answer.round != Round::Lease),
             lease: lease.as_ref(),
-            ..Attempt::new(&answer.placement, key, self.round_options(), &recorder)
+            ..RequestAttempt::new(&answer.placement, key, self.round_options(), &recorder)
         };
         let fetched = Box::pin(self.coordinator.record_of(attempt, answer.newest.clone())).await;
         fetched
@@ -249,7 +252,7 @@ impl Transaction<'_> {
         base: Option<&Record>,
     ) -> Result<(), Setback> {
         let recorder = self.round_recorder();
-        let attempt = Attempt::new(&promise.placement, key, self.round_options(), &recorder);
+        let attempt = RequestAttempt::new(&promise.placement, key, self.round_options(), &recorder);
         let patch = base.and_then(|base| self.coordinator.patch(attempt, base, record));
         self.accept_as(key, promise, record, patch).await
     }
@@ -265,10 +268,10 @@ impl Transaction<'_> {
     ) -> Result<(), Setback> {
         let (coordinator, options) = (self.coordinator, self.round_options());
         let recorder = self.round_recorder();
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             substitute: substitute.as_ref(),
             receipts: promise.receipts.as_ref(),
-            ..Attempt::new(&promise.placement, key, options, &recorder)
+            ..RequestAttempt::new(&promise.placement, key, options, &recorder)
         };
         let requirement =
             coordinator.requirement(&promise.placement, options, coordinator.policy.write_quorum);

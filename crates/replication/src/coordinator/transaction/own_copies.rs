@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use super::{
-    KeyRead, Need, Observed, Setback, Transaction, TransactionKey, all_of, in_waves, read::is_same,
+    DistributedTransaction, KeyRead, Need, Observed, Setback, TransactionKey, all_of, in_waves,
+    read::is_same,
 };
 use crate::{
     coordinator::{
         BATCH_KEYS_MAX, CommandResult, Coordinator, Hit,
-        plain::read::{ReadPlan, SettlePolicy},
+        read::{ReadPlan, SettlePolicy},
     },
     key::Key,
     operation::Projection,
@@ -90,7 +91,7 @@ impl Coordinator {
     }
 }
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     /// Confirms the own copies among keys that the caller does not commit together.
     ///
     /// # Errors

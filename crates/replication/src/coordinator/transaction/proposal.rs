@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use futures_util::future::join;
 
-use super::{Observed, PROMISED_KEYS_MAX, Setback, Transaction, changed::Changed};
+use super::{DistributedTransaction, Observed, PROMISED_KEYS_MAX, Setback, changed::Changed};
 use crate::{
     coordinator::{
-        Attempt, Placement,
+        context::{RequestAttempt, write_attempts::AttemptResult},
         exchange::Hinting,
-        plain::write::AttemptResult,
+        placement::Placement,
         quorum::{OnNewer, WriteOutcome},
     },
     intent::{Intent, TransactionId},
@@ -35,7 +35,7 @@ struct Refusal {
     may_be_stored: bool,
 }
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     /// The placements of the changed and then the other keys, if this node can propose the transaction.
     pub(super) fn placements_for_proposal(
         &self,
@@ -327,7 +327,7 @@ impl Transaction<'_> {
             self.round_options(),
             self.round_recorder(),
         );
-        let attempt = Attempt::new(placement, &proposal.keys[0].key, options, &recorder);
+        let attempt = RequestAttempt::new(placement, &proposal.keys[0].key, options, &recorder);
         let requirement = coordinator.prepare_requirement(placement);
         let begun = coordinator.begin_write_exchange(
             attempt,

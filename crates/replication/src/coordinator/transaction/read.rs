@@ -3,15 +3,17 @@
 use futures_util::future::join_all;
 
 use super::{
-    KeyRead, Locking, Need, Observed, Setback, Transaction, WAVE_KEYS_MAX, all_of, in_waves,
+    DistributedTransaction, KeyRead, Locking, Need, Observed, Setback, WAVE_KEYS_MAX, all_of,
+    in_waves,
     key_rounds::{Answer, Round},
 };
 use crate::{
     clock::Monotonic,
     coordinator::{
-        BATCH_KEYS_MAX, CommandResult, Coordinator, PROMPT_RECORD, RequestError, RequestOptions,
-        exchange::recorder::Recorder,
-        plain::read::{ReadPlan, SettlePolicy, UNSETTLED},
+        BATCH_KEYS_MAX, CommandResult, Coordinator, RequestError, RequestOptions,
+        context::recorder::Recorder,
+        read::{ReadPlan, SettlePolicy, UNSETTLED},
+        request::PROMPT_RECORD,
     },
     key::Key,
     operation::Projection,
@@ -70,7 +72,7 @@ pub(super) fn is_same(first: (Option<Version>, bool), second: (Option<Version>, 
     }
 }
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     /// Reads keys, and returns the results in the same order.
     ///
     /// # Errors

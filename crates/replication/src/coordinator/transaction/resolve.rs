@@ -17,12 +17,13 @@ use futures_util::{FutureExt as _, future::join_all};
 use tokio::sync::Notify;
 
 use super::{
-    PROMISED_KEYS_MAX, Rewritten, Setback, Transaction, WAVE_BYTES_MAX, changed::Changed, in_waves,
-    key_rounds::Round,
+    DistributedTransaction, PROMISED_KEYS_MAX, Rewritten, Setback, WAVE_BYTES_MAX,
+    changed::Changed, in_waves, key_rounds::Round,
 };
 use crate::{
     coordinator::{
-        Attempt, BATCH_KEYS_MAX, Coordinator,
+        BATCH_KEYS_MAX, Coordinator,
+        context::RequestAttempt,
         quorum::{OnNewer, WriteOutcome},
         transaction::decisions::Claim,
         update::accept::Accept,
@@ -70,7 +71,7 @@ impl Coordinator {
     }
 }
 
-impl Transaction<'_> {
+impl DistributedTransaction<'_> {
     /// Resolves the intents of a committed transaction, in the background unless they are many or large.
     pub(super) async fn resolve_committed(&mut self, changed: Vec<Changed>, claim: Claim) {
         let mut accepts = Vec::with_capacity(changed.len());
@@ -193,9 +194,9 @@ impl Transaction<'_> {
         let results = match batch {
             [large] if self.needs_transfer(large) => {
                 let recorder = self.round_recorder();
-                let attempt = Attempt {
+                let attempt = RequestAttempt {
                     receipts: large.receipts.as_ref(),
-                    ..Attempt::new(&large.placement, &large.key, options, &recorder)
+                    ..RequestAttempt::new(&large.placement, &large.key, options, &recorder)
                 };
                 let requirement = coordinator.requirement(
                     &large.placement,

@@ -17,9 +17,9 @@ use crate::{
     coordinator::{
         Coordinator, RequestError, RequestOptions,
         contention::RecentKeys,
+        context::messages::operation,
         request::UNKNOWN,
         transaction::decisions::{DecisionRecords, Location},
-        update::forwarding::operation,
     },
     intent::{ReplyRecord, TransactionId},
     key::{Database, Key, KeyHash, hash_tag},
@@ -220,11 +220,6 @@ impl Coordinator {
         };
         claim.reuse();
         Ok(outcome)
-    }
-
-    /// Orders this node's later requests on a key after a forward with an unknown outcome.
-    pub fn fence_key(&self, key: &Key) {
-        self.fences.add(key);
     }
 
     /// Raises a reply record to the number of a forward. Returns the record, or `None` if it is missing.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use crate::{
-    coordinator::Placement,
+    coordinator::placement::Placement,
     key::Key,
     operation::Substitute,
     receipts::ReceiptList,

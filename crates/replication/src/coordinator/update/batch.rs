@@ -7,7 +7,8 @@ use futures_util::future::{join, join_all};
 
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator, Placement, RequestError,
+        BATCH_KEYS_MAX, Coordinator, RequestError,
+        placement::Placement,
         request::{CommandResult, RequestOptions, Ttl, UNKNOWN},
         update::{
             accept::Accept,
@@ -92,7 +93,7 @@ impl Coordinator {
     }
 
     /// Like [`Self::update_batch`], but the updates do not count as requests.
-    pub(in crate::coordinator) async fn update_together(
+    pub(super) async fn update_together(
         &self,
         keys: &[Key],
         updates: Vec<QueuedUpdate>,

@@ -3,12 +3,12 @@
 use crate::{
     coordinator::{
         BATCH_KEYS_MAX, Coordinator,
+        context::{dispatch::Dispatch, write_attempts::AttemptResult},
         exchange::{
             Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
         },
-        plain::{batch::Dispatch, write::AttemptResult},
         quorum::OnNewer,
         request::RequestOptions,
         update::accept::Accept,

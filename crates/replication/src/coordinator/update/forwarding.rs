@@ -1,49 +1,36 @@
-//! Forwards the updates of a contended key to its [executor](crate::coordinator::executors). If that node fails, the origin
+//! Forwards the updates of a contended key to its [executor](crate::coordinator::context::executors). If that node fails, the origin
 //! repeats the request at the next owner, and finally executes it itself. Receipts keep it from being applied twice.
 
-use std::{
-    slice,
-    sync::{Arc, atomic::Ordering},
-    time::Duration,
-};
+use std::{slice, sync::Arc, time::Duration};
 
 use shard_cache_membership::identity::NodeId;
 
 use crate::{
-    clock::Monotonic,
     coordinator::{
         Coordinator,
-        exchange::pending::Token,
-        executors::is_responsive,
+        context::{executors::is_responsive, messages::operation},
         update::{
             queue::{Group, SPAN_NAME},
             request::UpdateRequest,
             rounds::Tries,
         },
     },
-    key::{Key, Slot},
+    key::Key,
     operation::{
         Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate, UpdateResults,
     },
     receipts::is_recent,
-    ring::SlotConfiguration,
     telemetry::traces::SpanScope,
-    transport::{Completions as _, LinkState},
-    update::{Change, Condition, NotUpdated, UpdateError, UpdateOutcome},
+    transport::Completions as _,
+    update::{Change, Condition, NotUpdated, UpdateError},
     value::FLAT_BYTES_MAX,
     version::Version,
 };
 
-/// A node that waits for the results of forwarded updates checks its link to the executor at this interval.
-const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// The origin repeats a request elsewhere after half of its remaining time, within these limits. An executor that
 /// still answers usually waits for transactions, and a second executor would compete with it.
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
 const PATIENCE_MAX: Duration = Duration::from_millis(600);
-/// Deadline for returning results to the node that forwarded the updates.
-const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
-
-type Result = std::result::Result<UpdateOutcome, UpdateError>;
 
 impl Coordinator {
     /// Lets other owners execute a request of this node if that is better. The request stays open if this node must execute it.
@@ -106,11 +93,6 @@ impl Coordinator {
         })
     }
 
-    /// Sends an empty operation, because a link notices silence only by an unanswered one.
-    fn probe(&self, peer: NodeId) {
-        self.report((peer, Token::NONE.raw()), Vec::new());
-    }
-
     async fn forward(
         &self,
         executor: NodeId,
@@ -171,20 +153,6 @@ impl Coordinator {
             }
             Some(Err(Failure::NotSent | Failure::NotFull)) => {}
             Some(Ok(_) | Err(_)) | None => request.doubt(UpdateError::Unanswered),
-        }
-    }
-
-    /// Waits until the link to a peer is down, or with `counts_silence` until the peer is late.
-    pub(in crate::coordinator) async fn await_failure(&self, peer: NodeId, counts_silence: bool) {
-        loop {
-            self.clock.sleep(LINK_CHECK_INTERVAL).await;
-            let health = self.transport.peer_health(peer, self.clock.monotonic());
-            if health.reach == LinkState::Down || counts_silence && !is_responsive(health) {
-                return;
-            }
-            if counts_silence {
-                self.probe(peer);
-            }
         }
     }
 
@@ -254,18 +222,11 @@ impl Coordinator {
                 .is_some_and(|now| is_recent(id, now.stamp.millis()))
     }
 
-    /// Whether this node does not stop, and could return results to `origin`.
-    pub(in crate::coordinator) fn takes_forwards_of(&self, origin: NodeId) -> bool {
-        !self.draining.load(Ordering::SeqCst)
-            && self.wal.check_writable().is_ok()
-            && is_responsive(self.transport.peer_health(origin, self.clock.monotonic()))
-    }
-
     /// Decodes the functions among forwarded updates. Fails if this release does not know one of them.
     fn decode_functions(
         &self,
         mut updates: Vec<QueuedUpdate>,
-    ) -> std::result::Result<Vec<QueuedUpdate>, NotUpdated> {
+    ) -> Result<Vec<QueuedUpdate>, NotUpdated> {
         for queued in &mut updates {
             if let Change::Encoded(function) = &queued.update.change {
                 let decoded = (self.updates.decode_function)(function);
@@ -273,45 +234,5 @@ impl Coordinator {
             }
         }
         Ok(updates)
-    }
-
-    /// Sends the results of updates to the node that waits for them.
-    pub(in crate::coordinator) fn report(
-        &self,
-        (node, token): (NodeId, u64),
-        results: Vec<Result>,
-    ) {
-        if node == self.own {
-            self.in_flight
-                .complete(token, OperationReply::UpdateResults(results));
-            return;
-        }
-        let results = Kind::UpdateResults(Box::new(UpdateResults { token, results }));
-        let deadline = self.clock.monotonic() + REPORT_TIMEOUT;
-        let operation = operation(Token::NONE.raw(), deadline, results);
-        let now = self.clock.now();
-        if let Err(error) = self.transport.submit(node, operation, now, true) {
-            tracing::debug!(peer = %node, %error, "cannot return the results of updates to the node that forwarded them");
-        }
-    }
-}
-
-/// An operation for the coordinator of another node. The slot and configuration are not used.
-pub(in crate::coordinator) const fn operation(
-    token: u64,
-    deadline: Monotonic,
-    kind: Kind,
-) -> Operation {
-    Operation {
-        token,
-        slot: Slot(0),
-        configuration: SlotConfiguration {
-            root: 0,
-            number: 0,
-            owners: 0,
-        },
-        deadline,
-        trace: None,
-        kind,
     }
 }

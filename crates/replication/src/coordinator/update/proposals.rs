@@ -7,9 +7,9 @@ use std::sync::Arc;
 
 use crate::{
     coordinator::{
-        Attempt, Coordinator, Placement,
-        exchange::recorder::Recorder,
-        plain::write::AttemptResult,
+        Coordinator,
+        context::{RequestAttempt, recorder::Recorder, write_attempts::AttemptResult},
+        placement::Placement,
         quorum::{OnNewer, WriteOutcome},
         request::{Consistency, RequestOptions},
         update::{
@@ -48,7 +48,7 @@ impl Coordinator {
     }
 
     /// Proposes requests on one key. Returns `None` if they need a prepare round, and nothing was sent.
-    pub(in crate::coordinator) async fn propose(
+    pub(super) async fn propose(
         &self,
         key: &Key,
         requests: &mut [UpdateRequest],
@@ -69,11 +69,11 @@ impl Coordinator {
         let draft = self.draft(key, &placement, requests)?;
         let (accept, results) = self.promise_draft(key, placement, draft)?;
         let recorder = Recorder::of_round(self, trace);
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             substitute: accept.substitute.as_ref(),
             receipts: accept.receipts.as_ref(),
             base: accept.base.as_ref(),
-            ..Attempt::new(&accept.placement, key, options, &recorder)
+            ..RequestAttempt::new(&accept.placement, key, options, &recorder)
         };
         let result = self
             .attempt_write(attempt, requirement, OnNewer::Propose, &accept.record)

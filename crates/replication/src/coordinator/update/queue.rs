@@ -24,7 +24,7 @@ use crate::{
     clock::Monotonic,
     coordinator::{
         Coordinator,
-        exchange::{Exchange, in_flight::ExchangeHandle, pending::Schedule, recorder::Recorder},
+        context::recorder::Recorder,
         explanation::Stage,
         request::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, UNKNOWN,
@@ -55,8 +55,6 @@ const GROUP_COMMIT_WAIT: Monotonic = Monotonic::from_millis(1);
 const GROUP_COMMIT_SKIPS: u32 = 8;
 /// Longest time for which a transaction waits until this node's updates of its keys have ended.
 const IDLE_WAIT_MAX: Monotonic = Monotonic::from_millis(50);
-/// Pause before another attempt to settle a key if the outcome of the last one is unknown.
-const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
 
 /// Interval at which updates that need all owners check whether they hold up others.
 const BLOCKAGE_INTERVAL: Monotonic = Monotonic::from_millis(10);
@@ -377,34 +375,7 @@ impl Coordinator {
         }
     }
 
-    /// Settles a key: completes an update that a failed coordinator left unfinished. Returns the key's value.
-    pub(in crate::coordinator) async fn settle(
-        &self,
-        key: &Key,
-        options: RequestOptions,
-    ) -> Result<CommandResult, RequestError> {
-        loop {
-            match self
-                .queue_update(key, options.queued(Update::KEEP), None)
-                .await
-            {
-                // Settling keeps the value, so it can be repeated.
-                Err(RequestError::Unknown { .. } | RequestError::Unanswered)
-                    if self.clock.monotonic() < options.deadline =>
-                {
-                    self.clock.sleep(SETTLE_PAUSE).await;
-                }
-                outcome => {
-                    return Ok(CommandResult {
-                        updated: None,
-                        ..self.done(outcome?)
-                    });
-                }
-            }
-        }
-    }
-
-    pub(in crate::coordinator) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
+    pub(super) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
         Self::done_at(outcome, self.now_millis())
     }
 
@@ -496,15 +467,6 @@ impl Coordinator {
             .key
             .take_if(|_| !result.as_ref().is_err_and(RequestError::is_unknown));
         result
-    }
-
-    /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
-    pub(in crate::coordinator) fn expect_results(
-        &self,
-        deadline: Monotonic,
-    ) -> Result<ExchangeHandle<'_>, Unavailable> {
-        let schedule = Schedule::until(deadline);
-        self.in_flight.begin(Exchange::Updates(None), schedule)
     }
 
     pub(super) fn enqueue(&self, key: &Key, group: Group) -> Result<(), NotUpdated> {

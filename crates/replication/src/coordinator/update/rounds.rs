@@ -17,20 +17,18 @@ use std::sync::{Arc, atomic::Ordering};
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Attempt, Coordinator, PROMPT_RECORD, Placement, SETTLE_TIMEOUT,
+        Coordinator,
+        context::{RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
             Exchange, ReadExchange,
             pending::{Schedule, WakeReason},
-            recorder::Recorder,
         },
         explanation::Purpose,
-        plain::{
-            preference::Preference,
-            read::{ReadPlan, ReadSummary, SettlePolicy},
-        },
-        quorum::{OnNewer, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome},
+        placement::Placement,
+        quorum::{OnNewer, QuorumRequirement, ReadOutcome, ReadTally, WriteOutcome},
+        read::{ReadPlan, ReadSummary, SettlePolicy},
         request::{
-            CommandResult, Consistency, Detail, OUT_OF_MEMORY, RequestError, RequestOptions,
+            CommandResult, Consistency, OUT_OF_MEMORY, PROMPT_RECORD, RequestError, RequestOptions,
             UNKNOWN, Unavailable,
         },
         update::request::{Base, Computed, Growth, UpdateRequest},
@@ -269,13 +267,6 @@ impl Coordinator {
         Some(self.with_jitter(pause, tries))
     }
 
-    /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
-    pub fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
-        // Process ids are random.
-        let jitter = (self.process.load(Ordering::Acquire)).rotate_left(draw.wrapping_mul(7)) as u8;
-        pause + pause * u32::from(jitter) / 256
-    }
-
     /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes.
     ///
     /// Checks the updates against the local copy first, and confirms the result with a quorum read. Returns `None` if
@@ -330,7 +321,7 @@ impl Coordinator {
     }
 
     /// Converts the result of a read to a record. Returns `None` for a miss.
-    pub(super) fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
+    fn record_read(&self, done: CommandResult, version: Version) -> Option<Record> {
         let hit = done.hit?;
         Some(Record {
             version,
@@ -360,10 +351,10 @@ impl Coordinator {
             return Ok(RoundsOutcome::Done);
         };
         let recorder = Recorder::of_round(self, trace);
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             ballot: Some(ballot),
             lease,
-            ..Attempt::new(&placement, key, options, &recorder)
+            ..RequestAttempt::new(&placement, key, options, &recorder)
         };
         let (newest, mark_millis, list) = match self
             .prepare_round(attempt, requirement, PROMPT_RECORD)
@@ -390,7 +381,7 @@ impl Coordinator {
         }
         if let Some(intent) = fetched.record.as_ref().filter(|it| it.is_intent()) {
             let list = list.map(Arc::new);
-            let attempt = Attempt {
+            let attempt = RequestAttempt {
                 receipts: list.as_ref(),
                 ..attempt
             };
@@ -450,7 +441,7 @@ impl Coordinator {
     /// quorum before a client sees them.
     async fn accept_requests(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         requests: &mut [UpdateRequest],
         base: Base<'_>,
     ) -> Result<RoundsOutcome, UpdateError> {
@@ -469,7 +460,7 @@ impl Coordinator {
             .current
             .and_then(|it| self.patch(attempt, &it, &record));
         let list = list.map(Arc::new);
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             substitute: patch.as_ref(),
             receipts: list.as_ref(),
             ..attempt
@@ -516,7 +507,7 @@ impl Coordinator {
     /// the record.
     pub(in crate::coordinator) async fn prepare_round(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         requirement: QuorumRequirement,
         wanted: Projection,
     ) -> Result<PrepareResult, UpdateError> {
@@ -599,7 +590,7 @@ impl Coordinator {
     /// Stores the new record with the ballot as its version. Returns the number of owners that have confirmed it.
     pub(in crate::coordinator) async fn accept_round(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         record: &Record,
     ) -> Result<u8, NotAccepted> {
         let requirement =
@@ -653,46 +644,13 @@ impl Coordinator {
     ///
     /// An owner that has promised a higher ballot to a competing update does not count, because the competing update
     /// may have computed its value without seeing this record.
-    async fn precedes_newer(&self, attempt: Attempt<'_>, record: &Record) -> bool {
-        let attempt = Attempt {
+    async fn precedes_newer(&self, attempt: RequestAttempt<'_>, record: &Record) -> bool {
+        let attempt = RequestAttempt {
             substitute: None,
             ..attempt
         };
         let confirmed = Box::pin(self.write_back(attempt, record)).await;
         confirmed == Some(WriteOutcome::Acknowledged)
-    }
-
-    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
-    /// be able to tell that the value is current, and would delete it.
-    ///
-    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
-    /// and settling would store it again.
-    pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
-        let arrived = self.clock.monotonic();
-        let quorum = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
-        let recorder = Recorder::off(&self);
-        let read = |options| self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
-        if self.store.is_about_to_evict() {
-            // If each write needs all owners, none has missed a delete.
-            let rule = self
-                .placement(&key)
-                .map(|it| self.policy.rule_of(it.owner_count()));
-            if rule == Ok(QuorumRule::FullOwnerOfAllWrites) {
-                return true;
-            }
-            let without_access = RequestOptions {
-                detail: Detail::WithoutAccess,
-                ..quorum
-            };
-            if read(without_access).await.is_ok_and(|it| it.found) {
-                return true;
-            }
-        }
-        let all = RequestOptions {
-            consistency: Consistency::All,
-            ..quorum
-        };
-        read(all).await.is_ok() && self.settle(&key, all).await.is_ok()
     }
 }
 

@@ -12,7 +12,8 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Attempt, Coordinator, Placement,
+        Coordinator,
+        context::RequestAttempt,
         exchange::{
             in_flight::ExchangeHandle,
             replica_requests::{ReplicaRequests, ReplicaSpans},
@@ -21,6 +22,7 @@ use crate::{
             Choice, Event, ExplainedOwner, Explanation, Hint, OwnerAnswer, OwnerReply, Purpose,
             ReplicaRequest, Stage,
         },
+        placement::Placement,
         quorum::QuorumRequirement,
         request::{CommandResult, RequestError, RequestOptions},
     },
@@ -203,7 +205,7 @@ impl<'a> Recorder<'a> {
     /// sampled nor explained.
     pub(in crate::coordinator) fn begin_exchange(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         purpose: Purpose,
         positions: impl IntoIterator<Item = u8>,
     ) -> Option<Box<ReplicaRequests>> {
@@ -226,7 +228,7 @@ impl<'a> Recorder<'a> {
     pub(in crate::coordinator) fn query_more(
         &self,
         handle: &ExchangeHandle<'_>,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         positions: &[u8],
         choice: Choice,
     ) {
@@ -249,7 +251,7 @@ impl<'a> Recorder<'a> {
     fn requests(
         &self,
         recording: &Recording,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         (purpose, choice): (Purpose, Choice),
         positions: impl IntoIterator<Item = u8>,
     ) -> Vec<ReplicaRequest> {

@@ -3,9 +3,11 @@
 use shard_cache_membership::identity::NodeId;
 use smallvec::SmallVec;
 
-use super::{Dispatch, group_capacity};
 use crate::{
-    coordinator::exchange::read_batch::{Place, ReadBatch},
+    coordinator::{
+        context::dispatch::{Dispatch, group_capacity},
+        exchange::read_batch::{Place, ReadBatch},
+    },
     operation::{BATCH_KEYS_MAX, KeyRead, Kind, Operation},
 };
 

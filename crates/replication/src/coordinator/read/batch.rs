@@ -3,23 +3,22 @@
 
 use smallvec::SmallVec;
 
-use super::{Dispatch, owner_reads::OwnerReads};
 use crate::{
     coordinator::{
-        Coordinator, PROMPT_RECORD, Placement,
+        Coordinator,
+        context::{dispatch::Dispatch, preference::Preference},
         exchange::{
             Exchange,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
             read_batch::ReadBatch,
         },
-        plain::{
-            hedge,
-            preference::Preference,
-            read::{ReadSummary, at_deadline, first_requests, first_tally},
-        },
+        placement::Placement,
         quorum::{QuorumRequirement, ReadOutcome, ReadTally},
-        request::{CommandResult, Detail, RequestError, RequestOptions},
+        read::{
+            ReadSummary, at_deadline, first_requests, first_tally, hedge, owner_reads::OwnerReads,
+        },
+        request::{CommandResult, Detail, PROMPT_RECORD, RequestError, RequestOptions},
     },
     key::{Key, Slot},
     operation::{BATCH_KEYS_MAX, KeyRead, Projection},

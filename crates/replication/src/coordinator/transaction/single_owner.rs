@@ -4,20 +4,13 @@ use smallvec::SmallVec;
 
 use crate::{
     coordinator::{
-        CommandResult, Coordinator, SingleOwner,
+        CommandResult, SingleOwner,
         transaction::{Dependency, KeyRead, Observed, TransactionKey},
     },
     key::Key,
     store::{LocalKey, Lookup, NotCommitted},
     version::Version,
 };
-
-impl Coordinator {
-    #[must_use]
-    pub fn is_single_owner(&self, key: &Key) -> bool {
-        self.map.snapshot.of_single_owner(key, self.own).is_some()
-    }
-}
 
 impl SingleOwner<'_> {
     /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, has an intent, or is in doubt.

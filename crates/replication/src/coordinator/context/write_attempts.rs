@@ -2,7 +2,7 @@
 //! stored it. The remaining replies arrive in the background. For owners that have not stored the record, the
 //! coordinator keeps a *hint*: a copy of the record, which it delivers later.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::ops::ControlFlow;
 
 use shard_cache_membership::identity::NodeId;
 
@@ -11,30 +11,24 @@ use crate::planted;
 use crate::{
     clock::Now,
     coordinator::{
-        Attempt, Coordinator, Placement,
+        Coordinator,
+        context::{RequestAttempt, preference::Preference},
         exchange::{
             Exchange, Hinting, WriteExchange,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
-            recorder::Recorder,
         },
-        explanation::{Event, Purpose, Stage},
-        plain::preference::Preference,
+        explanation::{Purpose, Stage},
+        placement::Placement,
         quorum::{OnNewer, OwnerSet, QuorumRequirement, WriteOutcome, WriteTally},
-        request::{CommandResult, RequestError, RequestOptions, Unavailable},
+        request::{CommandResult, Unavailable},
     },
-    key::Key,
     operation::{Failure, Kind, Operation, Origin, Substitute},
-    store::{Body, Record},
+    store::Record,
     transport::LinkState,
-    update::{NotUpdated, UpdateOutcome},
     value::FLAT_BYTES_MAX,
     version::Version,
 };
-
-/// Maximum number of *restamps*: retries of a write with a higher version because an owner had a newer one. After that,
-/// the write is executed as an atomic update (see `update::queue`).
-const RESTAMPS_MAX: u32 = 4;
 
 /// The result of one attempt. `outcome` is `None` if the deadline passed first. Small, because the request's future
 /// holds it while it waits.
@@ -50,7 +44,7 @@ pub(in crate::coordinator) struct AttemptResult {
     /// Whether an owner has dropped the value for lack of memory.
     pub(in crate::coordinator) is_shed: bool,
     /// Set for a proposal that no peer is known to have accepted: the owners that certainly have not stored it.
-    pub(super) witnesses: Option<OwnerSet>,
+    pub(in crate::coordinator) witnesses: Option<OwnerSet>,
 }
 
 impl AttemptResult {
@@ -102,7 +96,7 @@ impl AttemptResult {
     }
 
     /// Whether an owner had no room for the record, and no owner can have stored it in this attempt.
-    pub(super) const fn is_rejected(&self) -> bool {
+    pub(in crate::coordinator) const fn is_rejected(&self) -> bool {
         self.is_out_of_memory && !self.may_be_applied
     }
 
@@ -122,154 +116,12 @@ impl AttemptResult {
 }
 
 impl Coordinator {
-    /// Stores a value with its time to live, or a tombstone, and restamps it if an owner has a newer version. This is only
-    /// for writes to which `once` does not apply. They can take effect twice, unless [`Self::is_at_most_once`].
-    pub(super) async fn mutate(
-        &self,
-        key: &Key,
-        (mut record, ttl): (Record, Option<Duration>),
-        mut options: RequestOptions,
-        recorder: &Recorder<'_>,
-    ) -> Result<CommandResult, RequestError> {
-        let (mut attempts, mut restamps, mut waits) = (0, 0, 0);
-        let (mut may_be_applied, mut found, mut substitute) = (false, false, None);
-        loop {
-            attempts += 1;
-            recorder.attempt();
-            // An attempt with a large value can outlast the deadline in `options`.
-            let extended = options.for_transfer(record.payload_bytes());
-            let (placement, requirement) = match self.prepare(key, extended, recorder).await {
-                Ok(prepared) => prepared,
-                Err(unavailable) => return Err(not_attempted(unavailable, may_be_applied, 1)),
-            };
-            let attempt = Attempt {
-                substitute: substitute.as_ref(),
-                ..Attempt::new(&placement, key, options, recorder)
-            };
-            let on_newer = self.restamping(&placement, options);
-            let written = self.attempt_write(attempt, requirement, on_newer, &record);
-            let result = match written.await {
-                Ok(result) => result,
-                Err(unavailable) => {
-                    return Err(not_attempted(
-                        unavailable,
-                        may_be_applied,
-                        requirement.required,
-                    ));
-                }
-            };
-            let stored = result.stored;
-            found |= result.replaced;
-            may_be_applied |= result.may_be_applied;
-            match result.outcome {
-                Some(WriteOutcome::Acknowledged) => {
-                    return Ok(CommandResult {
-                        found,
-                        ..result.done(record.version)
-                    });
-                }
-                Some(WriteOutcome::Superseded { .. })
-                    if may_be_applied && self.is_at_most_once(options) =>
-                {
-                    return Err(unacknowledged(may_be_applied, stored, requirement));
-                }
-                Some(WriteOutcome::Superseded { by }) => {
-                    restamps += 1;
-                    self.note_contended(key);
-                    if restamps % (RESTAMPS_MAX + 1) == 0 {
-                        // Boxed because it is rare: it would enlarge the future of every write.
-                        let body = record.body.clone();
-                        let written =
-                            Box::pin(self.write_contended(key, body, ttl, options, recorder));
-                        match written.await {
-                            Ok(Some(done)) => {
-                                let found = found || done.found;
-                                return Ok(CommandResult { found, ..done });
-                            }
-                            Ok(None) => may_be_applied = true,
-                            Err(error @ RequestError::Unavailable(Unavailable::OutOfMemory))
-                                if !may_be_applied =>
-                            {
-                                return Err(error);
-                            }
-                            Err(RequestError::Unavailable(_)) => {
-                                return Err(unacknowledged(may_be_applied, stored, requirement));
-                            }
-                            Err(error) => return Err(error),
-                        }
-                    }
-                    recorder.note(Event::Restamped);
-                    let above = self.version_above(by);
-                    let above =
-                        above.ok_or_else(|| unacknowledged(may_be_applied, stored, requirement))?;
-                    substitute = self.restamp(attempt, &mut record, above);
-                }
-                // Boxed because it is rare: it would enlarge the future of every write.
-                Some(WriteOutcome::Reconfigured)
-                    if Box::pin(self.await_reconfiguration(
-                        &placement,
-                        attempts,
-                        options.for_transfer(record.payload_bytes()),
-                        recorder,
-                    ))
-                    .await => {}
-                Some(WriteOutcome::Hopeless) if result.is_leased => {
-                    if !Box::pin(self.await_transaction(&mut waits, &mut options)).await {
-                        return Err(not_attempted(
-                            NotUpdated::Late.into(),
-                            may_be_applied,
-                            requirement.required,
-                        ));
-                    }
-                }
-                Some(WriteOutcome::Open) | None => {
-                    let needed = requirement.required;
-                    return Err(RequestError::WriteTimeout { stored, needed });
-                }
-                Some(WriteOutcome::Hopeless)
-                    if result.is_out_of_memory && record.body == Body::Tombstone =>
-                {
-                    if Box::pin(self.await_tombstone_room(options.deadline)).await {
-                        record.version = self.next_version();
-                    } else if may_be_applied {
-                        return Err(unacknowledged(may_be_applied, stored, requirement));
-                    } else {
-                        return Err(Unavailable::Update(NotUpdated::TombstonesFull).into());
-                    }
-                }
-                Some(WriteOutcome::Hopeless) if result.is_rejected() && !may_be_applied => {
-                    return Err(Unavailable::OutOfMemory.into());
-                }
-                Some(WriteOutcome::Reconfigured | WriteOutcome::Hopeless) => {
-                    return Err(unacknowledged(may_be_applied, stored, requirement));
-                }
-            }
-        }
-    }
-
-    /// Whether a write that an owner may have stored must keep its version.
-    pub(super) fn is_at_most_once(&self, options: RequestOptions) -> bool {
-        #[cfg(feature = "planted-bugs")]
-        if planted::one_owner_suffices() {
-            return false;
-        }
-        options.is_strict()
-    }
-
-    /// The kind of the attempts of [`Self::mutate`].
-    pub(super) fn restamping(&self, placement: &Placement, options: RequestOptions) -> OnNewer {
-        match placement.owner_count() == 1 && self.is_at_most_once(options) {
-            true => OnNewer::RestampUnstored,
-            false => OnNewer::Restamp,
-        }
-    }
-
     /// Copies the record that a read has found to a write quorum, before the read returns. Owners with a newer version
     /// count towards the quorum as well. Returns `None` if the deadline passed first or the table of in-flight requests
     /// is full.
     pub(in crate::coordinator) async fn write_back(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         record: &Record,
     ) -> Option<WriteOutcome> {
         let requirement =
@@ -283,61 +135,10 @@ impl Coordinator {
         written.await.ok()?.outcome
     }
 
-    /// Stores a value or a tombstone through the queue of the key's updates, after other writes of the key have
-    /// preempted this one repeatedly. `None` means that the outcome is unknown and the deadline has not passed. The
-    /// caller may then repeat the write with a new version.
-    async fn write_contended(
-        &self,
-        key: &Key,
-        body: Body,
-        ttl: Option<Duration>,
-        options: RequestOptions,
-        recorder: &Recorder<'_>,
-    ) -> Result<Option<CommandResult>, RequestError> {
-        match self
-            .write_queued(key, (body, ttl), None, options, recorder)
-            .await
-        {
-            Ok(outcome) => Ok(Some(written(&outcome))),
-            Err(RequestError::Unknown { .. })
-                if self.clock.monotonic() < options.deadline && !self.is_at_most_once(options) =>
-            {
-                Ok(None)
-            }
-            Err(error) => Err(error),
-        }
-    }
-
-    async fn prepare(
-        &self,
-        key: &Key,
-        options: RequestOptions,
-        recorder: &Recorder<'_>,
-    ) -> Result<(Placement, QuorumRequirement), Unavailable> {
-        let placement = self.placement(key)?;
-        let requirement = self.write_requirement(&placement, options);
-        recorder.planned(&placement, requirement);
-        self.check_reachable(&placement, requirement, options)
-            .await?;
-        Ok((placement, requirement))
-    }
-
-    /// The number of owners, and how many of them must store a client's write.
-    pub(super) fn write_requirement(
-        &self,
-        placement: &Placement,
-        options: RequestOptions,
-    ) -> QuorumRequirement {
-        let requirement = self.requirement(placement, options, self.policy.write_quorum);
-        #[cfg(feature = "planted-bugs")]
-        let requirement = with_planted_bugs(requirement);
-        requirement
-    }
-
     /// Sends a record to all owners and waits for the outcome.
     pub(in crate::coordinator) async fn attempt_write(
         &self,
-        mut attempt: Attempt<'_>,
+        mut attempt: RequestAttempt<'_>,
         requirement: QuorumRequirement,
         on_newer: OnNewer,
         record: &Record,
@@ -398,12 +199,12 @@ impl Coordinator {
     #[inline]
     pub(in crate::coordinator) fn begin_write_exchange(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         (requirement, on_newer): (QuorumRequirement, OnNewer),
         record: &Record,
         hinting: Hinting,
     ) -> Result<(ExchangeHandle<'_>, OwnerSet, Now), Unavailable> {
-        let Attempt {
+        let RequestAttempt {
             placement,
             key,
             options,
@@ -455,7 +256,7 @@ impl Coordinator {
     /// probably does not need may be delayed and sent in a batch.
     fn begin_write(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         (requirement, on_newer): (QuorumRequirement, OnNewer),
         record: &Record,
     ) -> Result<ExchangeHandle<'_>, Unavailable> {
@@ -494,7 +295,7 @@ impl Coordinator {
     fn submit_write(
         &self,
         handle: &ExchangeHandle<'_>,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         (origin, record): (Origin, &Record),
         (position, node_id): (u8, NodeId),
         (is_awaited, now): (bool, Now),
@@ -548,70 +349,5 @@ impl Coordinator {
         let first = own.or(owners.first());
         planted::Bug::AckBeforeStore.is_planted()
             && first.is_some_and(|first| first.node_id != node_id)
-    }
-
-    /// Returns a new version above `newer`, the version that an owner has reported. Returns `None` if `newer` is too
-    /// far ahead of this node's clock.
-    pub(in crate::coordinator) fn version_above(&self, newer: Version) -> Option<Version> {
-        let wall_millis = self.clock.wall_millis();
-        if self.hybrid.observe(newer.stamp, wall_millis).is_err() {
-            self.metrics.hlc_rejected.inc();
-            return None;
-        }
-        Some(self.next_version())
-    }
-}
-
-/// Lowers the quorum to one owner if a test has enabled the intentional bug `AckBeforeStore` or `HintsDropped` (see
-/// `planted.rs`).
-#[cfg(feature = "planted-bugs")]
-fn with_planted_bugs(requirement: QuorumRequirement) -> QuorumRequirement {
-    if planted::one_owner_suffices() {
-        let (required, least) = (1, 1);
-        QuorumRequirement {
-            required,
-            least,
-            ..requirement
-        }
-    } else {
-        requirement
-    }
-}
-
-/// The result of a plain write that was executed as an update.
-pub(in crate::coordinator) fn written(outcome: &UpdateOutcome) -> CommandResult {
-    CommandResult {
-        found: outcome.found,
-        version: Some(outcome.version),
-        stored: outcome.stored,
-        ..CommandResult::default()
-    }
-}
-
-/// The error for an attempt that could not be sent. If an earlier attempt may have been applied, the outcome is
-/// unknown.
-fn not_attempted(unavailable: Unavailable, may_be_applied: bool, needed: u8) -> RequestError {
-    if may_be_applied {
-        RequestError::Unknown { stored: 0, needed }
-    } else {
-        unavailable.into()
-    }
-}
-
-/// The error for a write that too few owners have stored. If none of them can have stored it, the write had no effect.
-pub(super) fn unacknowledged(
-    may_be_applied: bool,
-    stored: u8,
-    requirement: QuorumRequirement,
-) -> RequestError {
-    let needed = requirement.required;
-    if may_be_applied {
-        RequestError::Unknown { stored, needed }
-    } else {
-        RequestError::Unavailable(Unavailable::NoQuorum {
-            reachable: stored,
-            owners: requirement.owners,
-            needed,
-        })
     }
 }

@@ -4,6 +4,16 @@
 //! If fewer owners than a write quorum (W) are known to hold the newest version, the read writes it back to W owners
 //! before it returns, so that no later read returns an older version. This is the second phase of a read in Attiya,
 //! Bar-Noy and Dolev, "Sharing memory robustly in message-passing systems", J. ACM 1995.
+//!
+//! - `batch`: several reads that share one exchange. `owner_reads`: groups them by owner.
+//! - `hedge`: the delay and the limit of hedged reads.
+//! - `large_values`: reads of large values. `single_owner`: reads of keys that only this node owns.
+
+pub(super) mod batch;
+pub(super) mod hedge;
+mod large_values;
+mod owner_reads;
+mod single_owner;
 
 use std::{
     iter::{once, repeat},
@@ -17,21 +27,21 @@ use tokio::sync::SemaphorePermit;
 use crate::{
     clock::Now,
     coordinator::{
-        Attempt, Coordinator, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX, Placement,
+        Coordinator,
+        context::{RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
             Exchange, ReadExchange,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
-            recorder::Recorder,
         },
         explanation::{Choice, Event, Purpose, Stage},
-        plain::{hedge, preference::Preference},
+        placement::Placement,
         quorum::{
             Newest, OwnerSet, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
         },
         request::{
-            CommandResult, Consistency, Detail, Hit, RequestError, RequestOptions, Unavailable,
-            UpdateReply,
+            CommandResult, Consistency, Detail, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX,
+            RequestError, RequestOptions, Unavailable, UpdateReply,
         },
     },
     key::Key,
@@ -46,21 +56,23 @@ use crate::{
 /// again.
 const FETCH_TIMEOUT: Duration = Duration::from_millis(250);
 
+pub(super) const LARGE_READS_MAX: usize = 8;
+
 /// Summary of the owners' answers. Small, because the request's future holds it while it waits.
-pub(in crate::coordinator) struct ReadSummary {
-    pub(in crate::coordinator) newest: Newest,
+pub(super) struct ReadSummary {
+    pub(super) newest: Newest,
     /// Number of owners that hold the newest version.
-    pub(in crate::coordinator) holders: u8,
+    pub(super) holders: u8,
     /// The full owners among them. May be empty if all answers have that version.
     full_holders: OwnerSet,
     answered: u8,
     is_degraded: bool,
-    pub(in crate::coordinator) may_be_evicted: bool,
-    pub(in crate::coordinator) mark_millis: u64,
+    pub(super) may_be_evicted: bool,
+    pub(super) mark_millis: u64,
 }
 
 impl ReadSummary {
-    pub(in crate::coordinator) fn of(tally: &ReadTally) -> Self {
+    pub(super) fn of(tally: &ReadTally) -> Self {
         Self {
             newest: tally.newest(),
             ..Self::without_record(tally)
@@ -69,7 +81,7 @@ impl ReadSummary {
 
     /// Like [`Self::of`], but moves the record instead of cloning it.
     #[inline]
-    pub(in crate::coordinator) fn take(tally: &mut ReadTally) -> Self {
+    pub(super) fn take(tally: &mut ReadTally) -> Self {
         if let Some((newest, holders)) = tally.take_unanimous() {
             return Self {
                 newest,
@@ -106,9 +118,9 @@ impl ReadSummary {
 
 /// A record that was fetched from an owner. For a large record, `permit` is set. The fetch counts against
 /// `LARGE_READS_MAX` until the permit is dropped.
-pub(in crate::coordinator) struct FetchedRecord<'a> {
-    pub(in crate::coordinator) record: Option<Record>,
-    pub(in crate::coordinator) permit: Option<SemaphorePermit<'a>>,
+pub(super) struct FetchedRecord<'a> {
+    pub(super) record: Option<Record>,
+    pub(super) permit: Option<SemaphorePermit<'a>>,
 }
 
 /// Maximum number of times that a read asks the owners again after [`Resolution::Superseded`]. After that, the read
@@ -118,7 +130,7 @@ const SUPERSEDED_MAX: u32 = 2;
 /// A read that finds an intent asks the owners again this many times, and then settles the key.
 const READ_WAITS_MAX: u32 = 16;
 /// The error of a read that would have to settle its key, or to wait for a transaction.
-pub(in crate::coordinator) const UNSETTLED: RequestError =
+pub(super) const UNSETTLED: RequestError =
     RequestError::Unavailable(Unavailable::Update(NotUpdated::Contended { tries: 1 }));
 
 /// Whether a read may settle the key. Settling is an atomic update that keeps the value, and completes or replaces any
@@ -126,7 +138,7 @@ pub(in crate::coordinator) const UNSETTLED: RequestError =
 ///
 /// A read must settle the key if the key is in doubt, or if owners keep rejecting the write-back because of a promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(in crate::coordinator) enum SettlePolicy {
+pub(super) enum SettlePolicy {
     Allowed,
     /// The read fails with [`UNSETTLED`] instead.
     Never,
@@ -134,18 +146,18 @@ pub(in crate::coordinator) enum SettlePolicy {
 
 /// What a read asks of the owners.
 #[derive(Clone, Copy)]
-pub(in crate::coordinator) struct ReadPlan<'a> {
+pub(super) struct ReadPlan<'a> {
     /// Whether the most preferred owner (see `Preference`) returns the record or only its version.
-    pub(in crate::coordinator) projection: Projection,
-    pub(in crate::coordinator) settling: SettlePolicy,
+    pub(super) projection: Projection,
+    pub(super) settling: SettlePolicy,
     /// A read-only function, such as a Redis command, that the most preferred owner executes instead of returning a
     /// large value.
-    pub(in crate::coordinator) function: Option<&'a Arc<dyn Function>>,
+    pub(super) function: Option<&'a Arc<dyn Function>>,
 }
 
 impl ReadPlan<'_> {
     /// A read that has no function and is allowed to settle its key.
-    pub(in crate::coordinator) const fn of(projection: Projection) -> Self {
+    pub(super) const fn of(projection: Projection) -> Self {
         Self {
             projection,
             settling: SettlePolicy::Allowed,
@@ -181,7 +193,7 @@ pub(super) enum Resolution {
 
 impl Coordinator {
     /// Reads a key. It is safe to drop the future at any time, because a read only copies existing records.
-    pub(in crate::coordinator) async fn read(
+    pub(super) async fn read(
         &self,
         key: &Key,
         plan: ReadPlan<'_>,
@@ -217,11 +229,11 @@ impl Coordinator {
             }
             let avoids_transactions =
                 options.detail == Detail::WithTransactions && !is_near_transaction;
-            let attempt = Attempt {
+            let attempt = RequestAttempt {
                 function: plan.function,
                 excluded,
                 avoids_transactions,
-                ..Attempt::new(&placement, key, options, recorder)
+                ..RequestAttempt::new(&placement, key, options, recorder)
             };
             let result = match self.query_owners(attempt, projection, requirement).await {
                 // A link is reconnecting, so a second attempt may succeed.
@@ -305,7 +317,7 @@ impl Coordinator {
     /// record may have missed its intent, and the others may have answered before that intent arrived.
     async fn finds_transaction(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         requirement: QuorumRequirement,
     ) -> bool {
         let result = self
@@ -334,7 +346,7 @@ impl Coordinator {
 
     /// Builds the response from the owners' answers. If a fetch or a write-back is needed first, returns the answers as
     /// `Err`, to be passed to `resolve`.
-    pub(super) fn reply_of(
+    fn reply_of(
         &self,
         (placement, options): (&Placement, RequestOptions),
         projection: Projection,
@@ -397,11 +409,11 @@ impl Coordinator {
     /// as necessary.
     async fn resolve(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         projection: Projection,
         replies: ReadSummary,
     ) -> Result<Resolution, RequestError> {
-        let Attempt {
+        let RequestAttempt {
             placement, options, ..
         } = attempt;
         let (mut newest, degraded) = (replies.newest, replies.is_degraded);
@@ -459,7 +471,7 @@ impl Coordinator {
         if is_due(holders) {
             attempt.recorder.note(Event::WriteBack);
             let reference = self.own_reference(&record);
-            let attempt = Attempt {
+            let attempt = RequestAttempt {
                 substitute: reference.as_ref(),
                 holders: if version == done.version {
                     replies.full_holders
@@ -506,9 +518,9 @@ impl Coordinator {
 
     /// Returns the newest record. Fetches it from an owner if the answers only had its version. The result has no
     /// record if that owner no longer has it or the fetch failed. The caller then asks the owners again.
-    pub(in crate::coordinator) async fn record_of<'a>(
+    pub(super) async fn record_of<'a>(
         &'a self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         newest: Newest,
     ) -> FetchedRecord<'a> {
         let record = match newest {
@@ -535,7 +547,7 @@ impl Coordinator {
                     return FetchedRecord { record, permit };
                 }
                 // The caller needs the record, not the reply of a function.
-                let attempt = Attempt {
+                let attempt = RequestAttempt {
                     function: None,
                     avoids_transactions: false,
                     ..attempt
@@ -559,7 +571,7 @@ impl Coordinator {
 
     /// Whether the newest version has to be written back. This is the case at `QUORUM` and `ALL` if fewer owners than a
     /// write quorum hold it.
-    pub(in crate::coordinator) fn must_write_back(
+    pub(super) fn must_write_back(
         &self,
         placement: &Placement,
         holders: u8,
@@ -576,27 +588,9 @@ impl Coordinator {
         }
     }
 
-    pub(in crate::coordinator) fn hit(&self, record: Record, wall_millis: u64) -> Option<Hit> {
-        let now_millis = self.hybrid.now(wall_millis).millis();
-        if record.is_expired(now_millis) {
-            return None;
-        }
-        let expires_in = record
-            .expires_at
-            .map(|at| Duration::from_millis(at.saturating_sub(now_millis)));
-        match record.body {
-            Body::Value(value) => Some(Hit {
-                value,
-                expires_in,
-                as_of_millis: now_millis,
-            }),
-            Body::Tombstone => None,
-        }
-    }
-
     pub(super) async fn query_owners(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         projection: Projection,
         requirement: QuorumRequirement,
     ) -> Result<QuorumResult, RequestError> {
@@ -614,7 +608,7 @@ impl Coordinator {
     /// that the request's future reserves no space for the `ReadTally`.
     fn begin_read(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         projection: Projection,
         requirement: QuorumRequirement,
         preference: &Preference,
@@ -652,7 +646,7 @@ impl Coordinator {
     async fn await_quorum(
         &self,
         handle: &ExchangeHandle<'_>,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         requirement: QuorumRequirement,
         preference: &Preference,
     ) -> Result<QuorumResult, RequestError> {
@@ -695,7 +689,7 @@ impl Coordinator {
     fn next_step(
         &self,
         read: &mut ReadExchange,
-        (attempt, requirement): (Attempt<'_>, QuorumRequirement),
+        (attempt, requirement): (RequestAttempt<'_>, QuorumRequirement),
         preference: &Preference,
         is_hedging: &mut bool,
     ) -> ControlFlow<Result<QuorumResult, RequestError>, Vec<u8>> {
@@ -736,7 +730,7 @@ impl Coordinator {
     /// Before it requests a record of unlimited size, it waits for one of the `LARGE_READS_MAX` permits.
     async fn fetch<'a>(
         &'a self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         holder: u8,
         wants: &[Projection],
     ) -> FetchedRecord<'a> {
@@ -780,13 +774,13 @@ impl Coordinator {
         }
     }
 
-    pub(super) async fn query_holder(
+    async fn query_holder(
         &self,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         holder: u8,
         projection: Projection,
     ) -> Option<Newest> {
-        let Attempt {
+        let RequestAttempt {
             placement, options, ..
         } = attempt;
         let requirement = QuorumRequirement {
@@ -821,10 +815,10 @@ impl Coordinator {
         newest
     }
 
-    pub(in crate::coordinator) fn send_read(
+    pub(super) fn send_read(
         &self,
         handle: &ExchangeHandle<'_>,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         position: u8,
         projection: Projection,
     ) {
@@ -839,15 +833,15 @@ impl Coordinator {
 
     /// Sends a read to the owner at `position`. If `is_awaited` is false, a busy link may delay the read to send it in a
     /// batch.
-    pub(in crate::coordinator) fn submit_read(
+    pub(super) fn submit_read(
         &self,
         handle: &ExchangeHandle<'_>,
-        attempt: Attempt<'_>,
+        attempt: RequestAttempt<'_>,
         position: u8,
         projection: Projection,
         (is_awaited, now): (bool, Now),
     ) {
-        let Attempt {
+        let RequestAttempt {
             placement,
             key,
             options,

@@ -53,7 +53,7 @@ impl HedgeBudget {
     }
 
     /// Adds the fraction of a token that each of these reads earns to the bucket.
-    pub(super) fn earn(&self, reads: u8) {
+    pub(in crate::coordinator) fn earn(&self, reads: u8) {
         let saved = self.saved.load(Ordering::Relaxed);
         if saved < HEDGES_SAVED_MAX * HEDGE_COST {
             // Concurrent calls can overwrite each other's changes, so the budget is approximate.

@@ -8,22 +8,24 @@ mod progress;
 
 use std::time::Duration;
 
-pub(in crate::coordinator) use self::progress::{Progress, Step};
 use crate::{
     coordinator::{
-        Attempt, Coordinator, Placement,
-        exchange::recorder::Recorder,
+        Coordinator,
+        context::{RequestAttempt, recorder::Recorder},
         explanation::Event,
-        plain::{read::QuorumResult, write::written},
+        placement::Placement,
         quorum::OnNewer,
+        read::QuorumResult,
         request::{CommandResult, Consistency, RequestError, RequestOptions, Unavailable},
+        write::written,
     },
     key::Key,
     operation::{Origin, Projection},
-    ring::slot_snapshot::SlotSnapshot,
     store::{Body, Record},
     update::NotUpdated,
 };
+
+pub(in crate::coordinator) use self::progress::{Progress, Step};
 
 /// A Set or Delete between two of its attempts.
 pub(super) struct PlainWrite {
@@ -86,20 +88,6 @@ impl Coordinator {
         self.is_busy(key, options.arrived) || self.fences.holds_up(key)
     }
 
-    /// Whether this node and any other owner are a read quorum. Stamp the write after this check, so that its version is above
-    /// all records that have made this node full.
-    #[inline]
-    pub(in crate::coordinator) fn may_propose(
-        &self,
-        snapshot: &SlotSnapshot,
-        placement: &Placement,
-    ) -> bool {
-        let vote = snapshot.vote(placement.slot, placement.configuration.id());
-        vote.is_some_and(|it| it.is_full)
-            && self.policy.cover_of(placement.owner_count()) == 2
-            && self.wal.check_writable().is_ok()
-    }
-
     /// Sends the write to the owners once. Stamps it first, unless it has a valid version.
     async fn attempt_plain(
         &self,
@@ -119,7 +107,7 @@ impl Coordinator {
         recorder.planned(placement, requirement);
         self.check_reachable(placement, requirement, options)
             .await?;
-        let attempt = Attempt::new(placement, key, options, recorder);
+        let attempt = RequestAttempt::new(placement, key, options, recorder);
         let mut on_newer = OnNewer::Confirm(Origin::Valid);
         if !progress.is_valid() {
             if self.must_queue(key, options) {
@@ -142,7 +130,10 @@ impl Coordinator {
     }
 
     /// Advances the clock past the versions of a read quorum. Returns the next step if that is not possible now.
-    async fn read_versions(&self, attempt: Attempt<'_>) -> Result<Option<Step>, Unavailable> {
+    async fn read_versions(
+        &self,
+        attempt: RequestAttempt<'_>,
+    ) -> Result<Option<Step>, Unavailable> {
         let options = RequestOptions {
             consistency: Consistency::Quorum,
             ..attempt.options

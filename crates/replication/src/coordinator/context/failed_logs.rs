@@ -19,7 +19,11 @@ impl Coordinator {
 
     /// Checks that failed logs leave enough owners for a write of this key.
     #[inline]
-    pub(super) fn check_logs(&self, key: &Key, options: RequestOptions) -> Result<(), Unavailable> {
+    pub(in crate::coordinator) fn check_logs(
+        &self,
+        key: &Key,
+        options: RequestOptions,
+    ) -> Result<(), Unavailable> {
         if !self.has_failed_logs() {
             return Ok(());
         }

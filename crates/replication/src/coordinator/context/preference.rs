@@ -6,8 +6,8 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     coordinator::{
-        Placement,
-        executors::is_slow,
+        context::executors::is_slow,
+        placement::Placement,
         quorum::{OWNERS_MAX, OwnerSet, QuorumRequirement, ReadTally},
     },
     transport::{LinkState, PeerHealth},

@@ -22,7 +22,11 @@ const SLOW_MARGIN: Duration = Duration::from_millis(5);
 impl Coordinator {
     /// Returns the first reachable owner that is not `excluded`, is not slow, and neither joins nor leaves. `None` if that is
     /// this node, or if there is none.
-    pub(super) fn executor_of(&self, key: &Key, excluded: &[NodeId]) -> Option<NodeId> {
+    pub(in crate::coordinator) fn executor_of(
+        &self,
+        key: &Key,
+        excluded: &[NodeId],
+    ) -> Option<NodeId> {
         let (placement, now) = (self.placement(key).ok()?, self.clock.monotonic());
         let can_execute = |owner: &&RingMember| {
             let health = self.transport.peer_health(owner.node_id, now);
@@ -83,7 +87,7 @@ pub(super) fn is_slow(round_trip: Option<Duration>, best: Option<Duration>) -> b
         .is_some_and(|(own, best)| own > 2 * best + SLOW_MARGIN)
 }
 
-pub(super) fn is_responsive(health: PeerHealth) -> bool {
+pub(in crate::coordinator) fn is_responsive(health: PeerHealth) -> bool {
     let usual = health.late_after.unwrap_or_default();
     health.reach == LinkState::Up && health.round_trip <= SILENCE_MAX.max(2 * usual)
 }

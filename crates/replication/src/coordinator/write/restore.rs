@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use crate::{
     coordinator::{
-        Attempt, Coordinator,
-        exchange::recorder::Recorder,
-        plain::read::ReadPlan,
+        Coordinator,
+        context::{RequestAttempt, recorder::Recorder},
         quorum::WriteOutcome,
+        read::ReadPlan,
         request::{Consistency, Detail, RequestOptions},
     },
     key::Key,
@@ -42,9 +42,9 @@ impl Coordinator {
         read.ok()
             .filter(|it| it.found && it.version == Some(record.version))?;
         let (placement, reference) = (self.placement(key).ok()?, self.own_reference(&record));
-        let attempt = Attempt {
+        let attempt = RequestAttempt {
             substitute: reference.as_ref(),
-            ..Attempt::new(&placement, key, options, &recorder)
+            ..RequestAttempt::new(&placement, key, options, &recorder)
         };
         match (self.write_back(attempt, &record).await?, lacking) {
             (WriteOutcome::Acknowledged, _) => Some(()),

@@ -3,8 +3,9 @@
 use crate::{
     coordinator::{
         CommandResult, RequestError, Unavailable,
-        plain::write::{AttemptResult, unacknowledged},
+        context::write_attempts::AttemptResult,
         quorum::{OwnerSet, QuorumRequirement, WriteOutcome},
+        write::unacknowledged,
     },
     update::NotUpdated,
     version::Version,

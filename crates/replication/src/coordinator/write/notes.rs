@@ -5,8 +5,10 @@
 
 use crate::{
     coordinator::{
-        Coordinator, Placement, RequestError, RequestOptions,
-        exchange::{Exchange, ReadExchange, pending::Schedule, recorder::Recorder},
+        Coordinator, RequestError, RequestOptions,
+        context::recorder::Recorder,
+        exchange::{Exchange, ReadExchange, pending::Schedule},
+        placement::Placement,
         quorum::{OwnerAnswer, OwnerSet, QuorumRequirement, QuorumRule, ReadTally},
         request::UNKNOWN,
     },

@@ -4,23 +4,23 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::join_all;
 
-use super::Dispatch;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator, Placement,
+        BATCH_KEYS_MAX, Coordinator,
+        context::{dispatch::Dispatch, recorder::Recorder, write_attempts::AttemptResult},
         exchange::{
             Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
-            recorder::Recorder,
         },
-        plain::{
-            once::{PlainWrite, Progress, Step},
-            write::{AttemptResult, unacknowledged},
-        },
+        placement::Placement,
         quorum::{OnNewer, QuorumRequirement, WriteOutcome},
         request::{CommandResult, Consistency, RequestError, RequestOptions, Ttl, Unavailable},
+        write::{
+            once::{PlainWrite, Progress, Step},
+            unacknowledged,
+        },
     },
     key::Key,
     operation::{Kind, Origin, Projection},

@@ -2,20 +2,14 @@
 //! The coordinator reads its clocks and the state of each link once for all of them, and sends each peer its operations
 //! in one message. A request that needs more than this attempt continues on its own.
 
-mod owner_reads;
-mod reads;
-mod sets;
-
 use shard_cache_membership::identity::NodeId;
 use smallvec::SmallVec;
-
-pub use reads::BatchedRead;
-pub use sets::Set;
 
 use crate::{
     clock::{Monotonic, Now},
     coordinator::{
-        Coordinator, Placement, exchange::in_flight::ExchangeHandle, plain::preference::Preference,
+        Coordinator, context::preference::Preference, exchange::in_flight::ExchangeHandle,
+        placement::Placement,
     },
     key::Slot,
     operation::{Failure, Kind, Operation, OperationReply},
@@ -25,7 +19,7 @@ use crate::{
 
 /// Collects the operations of a batch, and sends them.
 pub(in crate::coordinator) struct Dispatch<'a> {
-    coordinator: &'a Coordinator,
+    pub(in crate::coordinator) coordinator: &'a Coordinator,
     pub(in crate::coordinator) now: Now,
     deadline: Monotonic,
     /// The most operations that a group can get.
@@ -39,7 +33,7 @@ type Destination = (NodeId, bool);
 
 /// The initial capacity of a new group. `most` is its largest possible size, and `groups` the number of existing groups.
 /// If there are many groups, each is probably small.
-fn group_capacity(most: usize, groups: usize) -> usize {
+pub(in crate::coordinator) fn group_capacity(most: usize, groups: usize) -> usize {
     if groups < 4 { most } else { most.div_ceil(4) }
 }
 
