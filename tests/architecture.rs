@@ -329,6 +329,23 @@ fn the_folders_of_the_coordinator_import_in_one_direction() {
     assert!(upwards.is_empty(), "these imports run upwards: {upwards:?}");
 }
 
+/// A part that held the `Coordinator` could call any other part.
+#[test]
+fn the_parts_of_the_coordinator_do_not_use_it() {
+    let is_part = |file: &str| !file.ends_with("/api.rs") && !file.contains("/tests");
+    let is_user = |text: &str| {
+        let mut words = text.split(|it: char| !it.is_alphanumeric());
+        words.any(|it| it == "Coordinator")
+    };
+    let parts = node_sources().filter(|(file, _)| {
+        file.starts_with("crates/replication/src/coordinator/") && is_part(file)
+    });
+    let (users, others): (Vec<_>, Vec<_>) = parts.partition(|(_, text)| is_user(text));
+    assert!(!others.is_empty(), "no part was found");
+    let users = Vec::from_iter(users.into_iter().map(|(file, _)| file));
+    assert!(users.is_empty(), "these files use it: {users:?}");
+}
+
 #[test]
 fn imports_have_no_cycles() {
     let others = [

@@ -7,7 +7,9 @@
 //! Replies to a write that arrive after the client has its answer are still counted. For each owner that has not stored
 //! the record, the coordinator keeps a *hint*, which is a copy of the record that it delivers later.
 //!
-//! Each folder imports only the folders before it in this list.
+//! [`Coordinator`] constructs the parts, and dispatches requests to them. Each part is a type with private state in its
+//! own folder, and holds only parts that come before it in this list. `docs/internals/architecture.md` describes the two
+//! traits through which a part calls a later one.
 //!
 //! 1. `exchange`: operations in flight, and their replies.
 //! 2. `context`: the components and steps that all requests share.
@@ -42,46 +44,36 @@ mod update;
 mod write;
 
 use std::{
-    sync::{
-        Arc, Weak,
-        atomic::{AtomicBool, AtomicI64, AtomicU64},
-    },
+    sync::{Arc, Weak},
     time::Duration,
 };
 
-use shard_cache_membership::{identity::NodeId, view::View};
-use tokio::sync::{Semaphore, watch};
+use futures_util::future::BoxFuture;
 
 use crate::{
-    clock::{Clock, Monotonic},
-    clock_skew::PeerClocks,
-    cluster_map::ClusterMap,
+    clock::Monotonic,
     context::NodeContext,
     coordinator::{
-        contention::RecentKeys,
-        context::{fences::Fences, recorder::Recorder},
-        hot_keys::HotKeys,
-        read::{LARGE_READS_MAX, ReadPlan, hedge::HedgeBudget},
+        context::{CoordinatorContext, RequestAttempt, recorder::Recorder},
+        read::{ReadCoordinator, ReadPlan, Settler},
         request::{Execution, PROMPT_RECORD},
-        settings::OptionalDuration,
-        transaction::{Resolutions, decisions::DecisionRecords, sequencer::Sequencing},
-        update::queue::UpdateQueues,
+        single_owner::FastPath,
+        transaction::TransactionCoordinator,
+        update::{TransactionRecovery, UpdateCoordinator, rounds::RoundsOutcome},
+        write::WriteCoordinator,
     },
     key::Key,
-    operation::Projection,
-    staging::Staging,
-    store::Store,
-    telemetry::{Metrics, Op, PeerRequests, traces::Tracer},
-    transport::PeerTransport,
-    update::{Change, Condition, Function},
-    version::HybridClock,
-    wal::Wal,
-    workers::Workers,
+    operation::{Failure, Kind, Operation, OperationReply, Projection, UpdateResults},
+    store::Record,
+    telemetry::Op,
+    transport::Completions as _,
+    update::{Change, Condition, Function, UpdateError},
 };
 
 pub use shard_cache_core::quorum;
 
 pub use crate::operation::BATCH_KEYS_MAX;
+pub use context::executors::SEQUENCED_FOR;
 pub use exchange::{in_flight::InFlightRequests, pending};
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
@@ -92,51 +84,18 @@ pub use request::{
 };
 pub use settings::{Policy, Tuning};
 pub use single_owner::SingleOwner;
-pub use transaction::sequencer::{ForwardOutcome, ReceivedForward, SEQUENCED_FOR};
+pub use transaction::sequencer::{ForwardOutcome, ReceivedForward};
 pub use update::queue::UpdateLimits;
 pub use write::batch::Set;
 
-/// Executes clients' requests.
+/// Executes clients' requests. It passes each one to the part for its kind.
 pub struct Coordinator {
-    own: NodeId,
-    process: Arc<AtomicU64>,
-    policy: Policy,
-    default_ttl: OptionalDuration,
-    hedge_after: OptionalDuration,
-    map: ClusterMap,
-    transport: Arc<dyn PeerTransport>,
-    in_flight: Arc<InFlightRequests>,
-    clock: Arc<dyn Clock>,
-    hybrid: Arc<HybridClock>,
-    clocks: Arc<PeerClocks>,
-    view: watch::Receiver<Arc<View>>,
-    metrics: Arc<Metrics>,
-    /// The metrics of this node as an owner.
-    own_requests: Arc<PeerRequests>,
-    tracer: Tracer,
-    hedges: HedgeBudget,
-    hot_keys: HotKeys,
-    large_reads: Semaphore,
-    draining: AtomicBool,
-    queues: UpdateQueues,
-    fences: Fences,
-    readable: arc_swap::ArcSwapOption<single_owner::local_reads::Readable>,
-    decision_records: DecisionRecords,
-    /// The keys whose updates this node forwards to their executor.
-    contended: RecentKeys,
-    sequencing: Sequencing,
-    resolutions: Resolutions,
-    updates: UpdateLimits,
-    /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
-    batching_paused_until_millis: AtomicU64,
-    /// The latest result of [`Self::system_offset`].
-    system_offset: AtomicI64,
-    store: Arc<Store>,
-    staging: Arc<Staging>,
-    wal: Wal,
-    workers: Arc<dyn Workers>,
-    /// Lets the coordinator pass an `Arc` of itself to the tasks that process update queues.
-    weak_self: Weak<Self>,
+    context: Arc<CoordinatorContext>,
+    reads: Arc<ReadCoordinator>,
+    updates: Arc<UpdateCoordinator>,
+    writes: WriteCoordinator,
+    fast_path: Arc<FastPath>,
+    transactions: Arc<TransactionCoordinator>,
 }
 
 impl Coordinator {
@@ -148,44 +107,25 @@ impl Coordinator {
         tuning: Tuning,
         updates: UpdateLimits,
     ) -> Arc<Self> {
-        let large_reads_max =
-            LARGE_READS_MAX * crate::scale::size_factor(context.store.memory_limit_bytes());
-        // Fields that every request reads are moved out of the context, which saves an indirection.
-        Arc::new_cyclic(|weak_self| Self {
-            own: context.own,
-            process: context.process,
-            policy,
-            default_ttl: OptionalDuration::new(tuning.default_ttl),
-            hedge_after: OptionalDuration::new(tuning.hedge_after),
-            map: context.map,
-            transport: context.transport,
+        let context = Arc::new(CoordinatorContext::new(
+            context,
             in_flight,
-            clock: context.clock,
-            hybrid: context.hybrid,
-            clocks: context.clocks,
-            view: context.view,
-            own_requests: context.metrics.peers.of(context.own),
-            metrics: context.metrics,
-            tracer: context.tracer,
-            hedges: HedgeBudget::new(tuning.hedge_ratio),
-            hot_keys: HotKeys::default(),
-            large_reads: Semaphore::new(large_reads_max),
-            draining: AtomicBool::new(false),
-            system_offset: AtomicI64::new(0),
-            queues: UpdateQueues::default(),
-            fences: Fences::default(),
-            readable: Default::default(),
-            decision_records: DecisionRecords::of_decisions(),
-            contended: RecentKeys::new(contention::CONTENDED_FOR),
-            sequencing: Sequencing::default(),
-            resolutions: Resolutions::default(),
-            updates,
-            batching_paused_until_millis: AtomicU64::new(0),
-            store: context.store,
-            staging: Arc::clone(context.replica.staging()),
-            wal: context.wal,
-            workers: context.workers,
-            weak_self: weak_self.clone(),
+            policy,
+            tuning,
+            updates.values,
+        ));
+        Arc::new_cyclic(|this: &Weak<Self>| {
+            let reads = Arc::new(ReadCoordinator::new(&context, tuning, this.clone()));
+            let updates = UpdateCoordinator::new(&context, &reads, updates, this.clone());
+            let fast_path = FastPath::new(&context, &reads);
+            Self {
+                writes: WriteCoordinator::new(&context, &reads, &updates),
+                transactions: TransactionCoordinator::new(&context, &reads, &updates, &fast_path),
+                context,
+                reads,
+                updates,
+                fast_path,
+            }
         })
     }
 
@@ -200,26 +140,26 @@ impl Coordinator {
         } = request;
         let (op, work) = (command.op(), command.into_work());
         async move {
-            self.hot_keys.note(&key, options.deadline, &*self.clock);
-            let recorder = Recorder::begin(self, (op, &key), options, trace.as_ref());
+            self.context.note_request(&key, options.deadline);
+            let recorder = Recorder::begin(&self.context, op, &key, options, trace.as_ref());
             let result = match work {
                 Execution::Read(projection, function) => {
                     let plan = ReadPlan {
                         function: function.as_ref(),
                         ..ReadPlan::of(projection)
                     };
-                    self.read(&key, plan, options, &recorder).await
+                    self.reads.read(&key, plan, options, &recorder).await
                 }
                 Execution::Write(body, ttl) => {
-                    let write = (body, self.effective_ttl(ttl));
-                    self.write(&key, write, options, &recorder).await
+                    let ttl = self.context.effective_ttl(ttl);
+                    self.writes.write(&key, body, ttl, options, &recorder).await
                 }
                 Execution::Update(what, ttl) => {
-                    Box::pin(self.update(&key, *what, ttl, options, &recorder)).await
+                    Box::pin(self.updates.update(&key, *what, ttl, options, &recorder)).await
                 }
             };
             if op.is_write() {
-                self.note_result(&key, &result);
+                self.context.note_result(&key, &result);
             }
             let explain = recorder.end(op, &result, options);
             Outcome { result, explain }
@@ -233,10 +173,13 @@ impl Coordinator {
     pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
         let options = RequestOptions {
             detail: Detail::WithoutAccess,
-            ..RequestOptions::quorum(self.clock.monotonic(), deadline)
+            ..RequestOptions::quorum(self.context.clock.monotonic(), deadline)
         };
-        let (plan, recorder) = (ReadPlan::of(Projection::Version), Recorder::off(self));
-        Ok(self.read(key, plan, options, &recorder).await?.found)
+        let (plan, recorder) = (
+            ReadPlan::of(Projection::Version),
+            Recorder::off(&self.context),
+        );
+        Ok(self.reads.read(key, plan, options, &recorder).await?.found)
     }
 
     /// Reads whether a key has a value, and its newest version. The read does not count as a request in metrics.
@@ -248,9 +191,10 @@ impl Coordinator {
         key: &Key,
         deadline: Monotonic,
     ) -> Result<CommandResult, RequestError> {
-        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
-        let recorder = Recorder::off(self);
-        self.read(key, ReadPlan::of(Projection::Version), options, &recorder)
+        let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
+        let recorder = Recorder::off(&self.context);
+        self.reads
+            .read(key, ReadPlan::of(Projection::Version), options, &recorder)
             .await
     }
 
@@ -265,8 +209,10 @@ impl Coordinator {
             arrived,
             deadline,
         };
-        let recorder = Recorder::begin(self, (Op::Get, key), options, None);
-        let read = self.read(key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
+        let recorder = Recorder::begin(&self.context, Op::Get, key, options, None);
+        let read = self
+            .reads
+            .read(key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
         let result = read.await;
         let explain = recorder.end_uncounted(&result);
         Outcome { result, explain }
@@ -282,19 +228,76 @@ impl Coordinator {
         function: Arc<dyn Function>,
     ) -> Result<CommandResult, RequestError> {
         const TIMEOUT: Duration = Duration::from_secs(2);
-        let (now, recorder) = (self.clock.monotonic(), Recorder::off(self));
+        let (now, recorder) = (self.context.clock.monotonic(), Recorder::off(&self.context));
         let (what, options) = (
             (Condition::Always, Change::Function(function)),
             RequestOptions::quorum(now, now + TIMEOUT),
         );
-        self.update(key, what, Ttl::Keep(None), options, &recorder)
+        self.updates
+            .update(key, what, Ttl::Keep(None), options, &recorder)
             .await
     }
 
     /// Applies new settings to requests that start from now on.
     pub fn tune(&self, tuning: Tuning) {
-        self.default_ttl.set(tuning.default_ttl);
-        self.hedge_after.set(tuning.hedge_after);
-        self.hedges.set_ratio(tuning.hedge_ratio);
+        self.context.tune(tuning);
+        self.reads.tune(tuning);
+    }
+
+    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or
+    /// transactions for the sequencer.
+    pub fn receive(&self, operation: Operation) -> OperationReply {
+        let Operation {
+            token, trace, kind, ..
+        } = operation;
+        match kind {
+            Kind::Updates(forwarded) => self.updates.receive_updates(*forwarded, token, trace),
+            Kind::UpdateResults(results) => {
+                let UpdateResults { token, results } = *results;
+                let reply = OperationReply::UpdateResults(results);
+                self.context.in_flight.complete(token, reply);
+                OperationReply::Accepted
+            }
+            Kind::Sequence(forwarded) => self
+                .transactions
+                .receive_transactions(*forwarded, token, trace),
+            Kind::Write { .. }
+            | Kind::Read { .. }
+            | Kind::Reads { .. }
+            | Kind::NoteQuery(_)
+            | Kind::Transaction(_) => OperationReply::Failed(Failure::Broken),
+        }
+    }
+}
+
+impl Settler for Coordinator {
+    fn settle<'a>(
+        &'a self,
+        key: &'a Key,
+        options: RequestOptions,
+    ) -> BoxFuture<'a, Result<CommandResult, RequestError>> {
+        Box::pin(self.updates.settle(key, options))
+    }
+
+    fn complete_fence<'a>(
+        &'a self,
+        key: &'a Key,
+        options: RequestOptions,
+    ) -> BoxFuture<'a, Result<(), RequestError>> {
+        Box::pin(self.updates.complete_fence(key, options))
+    }
+}
+
+impl TransactionRecovery for Coordinator {
+    fn resolve_abandoned<'a>(
+        &'a self,
+        attempt: RequestAttempt<'a>,
+        intent: &'a Record,
+    ) -> BoxFuture<'a, Result<RoundsOutcome, UpdateError>> {
+        self.transactions.resolve_abandoned(attempt, intent)
+    }
+
+    fn fence_lost_forwards(&self, deadline: Monotonic) -> BoxFuture<'_, bool> {
+        Box::pin(self.transactions.fence_lost_forwards(deadline))
     }
 }

@@ -1,56 +1,379 @@
 //! The methods of [`Coordinator`] that only pass a call on to one of its parts.
 
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use shard_cache_membership::identity::NodeId;
+
 use crate::{
-    coordinator::{Coordinator, HotKey, settings::Policy},
-    key::Key,
-    update::ValueLimits,
+    clock::Monotonic,
+    coordinator::{
+        Coordinator, HotKey, Unavailable,
+        read::batch::BatchedRead,
+        request::{CommandResult, RequestError, RequestOptions},
+        settings::Policy,
+        single_owner::SingleOwner,
+        transaction::{
+            DistributedTransaction, OwnCopies, TransactionOptions,
+            sequencer::{ForwardOutcome, ReceivedForward},
+        },
+        write::batch::Set,
+    },
+    key::{Key, Slot},
+    store::Lacking,
+    telemetry::{Op, traces::SpanScope},
+    update::{Change, Condition, ValueLimits},
+    version::Version,
     workers::Workers,
 };
 
 impl Coordinator {
+    /// Executes `Op::Get` or `Op::Exists` for at most `BATCH_KEYS_MAX` keys, and returns the results in order. The reads
+    /// that have a result count as requests in metrics. It is safe to drop the future at any time.
+    pub fn read_batch(
+        &self,
+        op: Op,
+        keys: &[Key],
+        options: RequestOptions,
+    ) -> impl Future<Output = Vec<BatchedRead>> {
+        self.reads.read_batch(op, keys, options)
+    }
+
+    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
+    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
+    pub fn restore(&self, key: Key, lacking: Lacking) -> impl Future<Output = Option<()>> {
+        self.writes.restore(key, lacking)
+    }
+
+    /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
+    /// a batch with failures, and while a log fails.
+    pub fn may_batch(&self, arrived: Monotonic) -> bool {
+        self.writes.may_batch(arrived)
+    }
+
+    /// Executes at most `BATCH_KEYS_MAX` Sets of different keys. Returns their results in order. If the future is
+    /// dropped, any of them may still be applied.
+    pub fn set_batch(
+        &self,
+        sets: &[Set],
+        options: RequestOptions,
+    ) -> impl Future<Output = Vec<Result<CommandResult, RequestError>>> {
+        self.writes.set_batch(sets, options)
+    }
+
+    /// Executes at most `BATCH_KEYS_MAX` updates of different keys, which keep their expiries. Returns their results in order.
+    /// If the future is dropped, any of them may still be applied.
+    pub fn update_batch(
+        &self,
+        keys: &[Key],
+        updates: impl Iterator<Item = (Condition, Change)>,
+        options: RequestOptions,
+    ) -> impl Future<Output = Vec<Result<CommandResult, RequestError>>> {
+        self.updates.update_batch(keys, updates, options)
+    }
+
+    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
+    /// be able to tell that the value is current, and would delete it.
+    ///
+    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
+    /// and settling would store it again.
+    pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
+        self.updates.settle_on_all(key).await
+    }
+
+    /// Waits until this node's updates of these keys have ended, at most for `IDLE_WAIT_MAX`.
+    pub fn await_updates<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Key>,
+    ) -> impl Future<Output = ()> {
+        self.updates.await_updates(keys)
+    }
+
+    /// Begins an attempt of a transaction.
+    #[must_use]
+    pub fn begin_transaction(
+        &self,
+        options: TransactionOptions,
+        trace: Option<Arc<SpanScope>>,
+    ) -> DistributedTransaction<'_> {
+        self.transactions.begin_transaction(options, trace)
+    }
+
+    /// Counts a transaction as waiting until the result is dropped.
+    #[must_use]
+    pub fn count_waiting(&self) -> Arc<()> {
+        self.transactions.count_waiting()
+    }
+
+    /// Lets this node be the sequencer.
+    pub fn set_transaction_executor(
+        &self,
+        executor: impl Fn(ReceivedForward) -> bool + Send + Sync + 'static,
+    ) {
+        self.transactions.set_transaction_executor(executor);
+    }
+
+    /// Lets the sequencer execute transactions at most once. Fences them if it has not answered after `patience`. `timeout` is
+    /// that of each update of the reply record. A fence also waits for the lease that a failed sequencer may have left.
+    ///
+    /// # Errors
+    /// The reply record could not be created, and nothing was sent.
+    pub fn forward_transactions(
+        &self,
+        sequencer: NodeId,
+        payload: Bytes,
+        patience: Duration,
+        timeout: Duration,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> impl Future<Output = Result<ForwardOutcome, RequestError>> {
+        self.transactions
+            .forward_transactions(sequencer, payload, patience, timeout, trace)
+    }
+
+    /// Returns the outcome of a forward to its origin.
+    pub fn answer_forward(&self, forward: &ReceivedForward, outcome: ForwardOutcome) {
+        self.transactions.answer_forward(forward, outcome);
+    }
+
+    /// Waits until a write quorum has the values of all transactions to which this node has replied. Until then, counts and scans
+    /// can take an intent for a value.
+    pub fn await_resolutions(&self) -> impl Future<Output = ()> {
+        self.transactions.await_resolutions()
+    }
+
+    /// Whether keys still have the newest versions and the presence of values that quorum reads have found.
+    pub fn are_unchanged(
+        &self,
+        keys: &[Key],
+        states: &[(Option<Version>, bool)],
+        deadline: Monotonic,
+    ) -> impl Future<Output = bool> {
+        self.transactions.are_unchanged(keys, states, deadline)
+    }
+
+    /// Settles keys with old promises or intents, because their coordinators have probably failed, and completes fences.
+    /// Runs until the node stops.
+    pub async fn settle_abandoned_keys(self: Arc<Self>) {
+        self.transactions.settle_abandoned_keys().await;
+    }
+
+    /// `None` while this node stores no writes because of its log.
+    #[must_use]
+    pub fn own_copies(&self) -> Option<OwnCopies> {
+        self.transactions.own_copies()
+    }
+
+    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
+    /// first request, has other owners, if the deadline has passed, or if the log fails.
+    pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
+        self.fast_path.single_owner(first, options)
+    }
+
+    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
+    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
+    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
+        self.fast_path.local_reader(first, options)
+    }
+
+    /// Starts the task that permits local reads, unless it runs already.
+    pub fn begin_local_reads(&self) {
+        self.fast_path.begin_local_reads();
+    }
+
+    /// The lower median of this node's round-trip times to its peers, which it publishes. `None` until it is measured.
+    #[must_use]
+    pub fn round_trip(&self) -> Option<Duration> {
+        self.context.round_trip()
+    }
+
+    /// Whether this node's round-trip time is far above that of the best member.
+    #[must_use]
+    pub fn is_slow(&self) -> bool {
+        self.context.is_slow()
+    }
+
+    /// Whether the write-ahead log of this node or of a reachable peer fails or lacks room.
+    #[inline]
+    #[must_use]
+    pub fn has_failed_logs(&self) -> bool {
+        self.context.has_failed_logs()
+    }
+
+    /// Rejects a flush unless the logs of a write quorum and of a cover of each slot work.
+    pub(crate) fn check_logs_of_all_slots(&self) -> Result<(), Unavailable> {
+        self.context.check_logs_of_all_slots()
+    }
+
+    /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
+    pub fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
+        self.context.with_jitter(pause, draw)
+    }
+
+    /// Whether only this node owns a key.
+    #[must_use]
+    pub fn is_single_owner(&self, key: &Key) -> bool {
+        self.context.is_single_owner(key)
+    }
+
+    /// Tells local reads which keys the sequencer has changed for this node. `None` if it has not listed the keys.
+    pub fn note_forwarded(&self, changed: Option<Vec<Key>>) {
+        self.context.note_forwarded(changed);
+    }
+
+    /// The sequencer of a transaction on these keys, unless that is this node. It is none of `failed`. With `KeyHash::Redis`,
+    /// keys that have one hash tag have their executor as their sequencer.
+    #[must_use]
+    pub fn sequencer<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Key>,
+        failed: &[NodeId],
+    ) -> Option<NodeId> {
+        self.context.sequencer(keys, failed)
+    }
+
+    /// Marks the key with this hash as one for which the transactions of several nodes compete.
+    pub fn note_sequenced(&self, hash: u64, now: Monotonic) {
+        self.context.note_sequenced(hash, now);
+    }
+
+    /// Whether the requests of the key with this hash go to the sequencer.
+    #[must_use]
+    #[inline]
+    pub fn is_sequenced(&self, hash: u64, now: Monotonic) -> bool {
+        self.context.is_sequenced(hash, now)
+    }
+
+    /// Prefetches the slots and entries of these keys into the CPU cache before a batch of requests.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+        self.context.prefetch(keys);
+    }
+
+    /// Like [`Self::prefetch`], before atomic updates.
+    pub fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+        self.context.prefetch_for_updates(keys);
+    }
+
+    /// Rejects new requests. Requests in progress continue.
+    pub fn stop_admitting(&self) {
+        self.context.stop_admitting();
+    }
+
+    /// Checks whether the node accepts requests. Called once for each request, before any other work. A request that
+    /// has passed this check is completed, with retries, even if the node starts to leave.
+    ///
+    /// # Errors
+    /// [`Unavailable::Draining`] when the node is leaving, [`Unavailable::Clock`] when its clock disagrees with most of
+    /// its peers.
+    pub fn check_admitting(&self) -> Result<(), Unavailable> {
+        self.context.check_admitting()
+    }
+
+    /// Checks whether the node can serve requests for keys.
+    ///
+    /// # Errors
+    /// [`Unavailable::Joining`] before it has a ring, or as [`Self::check_admitting`].
+    pub fn check_serving(&self) -> Result<(), Unavailable> {
+        self.context.check_serving()
+    }
+
+    /// The present hybrid time in milliseconds.
+    #[must_use]
+    pub fn now_millis(&self) -> u64 {
+        self.context.now_millis()
+    }
+
+    /// Time of the system clock minus hybrid time, in milliseconds. The result ignores the jitter of reading two clocks, so
+    /// that an expiry converts to the same system time in each command.
+    #[must_use]
+    pub fn system_offset(&self) -> i64 {
+        self.context.system_offset()
+    }
+
+    /// This node's place among the owners of a key, from 0. `None` if it is no owner.
+    #[must_use]
+    pub fn owner_rank(&self, key: &Key) -> Option<usize> {
+        self.context.owner_rank(key)
+    }
+
+    /// How many owners have stored a write at `QUORUM` when it is acknowledged.
+    #[must_use]
+    pub fn acknowledging_owners(&self) -> u8 {
+        self.context.acknowledging_owners()
+    }
+
+    /// The error for a slot whose owners wait for failed members.
+    pub(crate) fn stall_error(&self, slot: Slot) -> Option<Unavailable> {
+        self.context.stall_error(slot)
+    }
+
+    /// Records the metrics of an operation that arrived at `arrived` and has ended. `Ok(true)` means that it succeeded
+    /// with fewer owners than its consistency level requires.
+    pub(crate) fn count_ended(
+        &self,
+        op: Op,
+        result: Result<bool, &RequestError>,
+        arrived: Monotonic,
+    ) {
+        self.context.count_ended(op, result, arrived);
+    }
+
+    /// Number of updates and transactions that are queued at this node.
+    #[must_use]
+    pub fn updates_waiting(&self) -> usize {
+        self.updates.queued_updates() + self.transactions.waiting_transactions()
+    }
+
+    /// Whether this node is executing updates or resolving intents, also for other nodes.
+    #[must_use]
+    pub fn has_updates(&self) -> bool {
+        self.updates.has_queues() || self.transactions.is_resolving()
+    }
+
     /// The ids of the nodes for which this one has a backlog of hints.
     #[must_use]
     pub fn hint_targets(&self) -> Vec<u64> {
-        self.in_flight.hints().lagging_targets()
+        self.context.in_flight.hints().lagging_targets()
     }
 
     /// Whether [`Self::note_forwarded`] needs the changed keys.
     #[must_use]
     pub fn keeps_backlog(&self) -> bool {
-        self.map.backlog.is_kept()
+        self.context.map.backlog.is_kept()
     }
 
     /// Orders this node's later requests on a key after a forward with an unknown outcome.
     pub fn fence_key(&self, key: &Key) {
-        self.fences.add(key);
+        self.context.fences.add(key);
     }
 
     #[must_use]
-    pub const fn value_limits(&self) -> ValueLimits {
-        self.updates.values
+    pub fn value_limits(&self) -> ValueLimits {
+        self.context.value_limits
     }
 
     /// Number of keys whose fences are not complete.
     #[must_use]
     pub fn fences(&self) -> usize {
-        self.fences.len()
+        self.context.fences.len()
     }
 
     /// The most frequently requested keys at this node, in descending order. Omits keys with too few sampled requests,
     /// so the result can be empty.
     #[must_use]
     pub fn hot_keys(&self, count: usize) -> Vec<HotKey> {
-        self.hot_keys.top(count, self.clock.monotonic())
+        self.context
+            .hot_keys
+            .top(count, self.context.clock.monotonic())
     }
 
     #[must_use]
     pub fn workers(&self) -> &dyn Workers {
-        &*self.workers
+        &*self.context.workers
     }
 
     /// The quorum settings.
     #[must_use]
-    pub const fn policy(&self) -> Policy {
-        self.policy
+    pub fn policy(&self) -> Policy {
+        self.context.policy
     }
 }

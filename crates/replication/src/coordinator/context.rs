@@ -23,24 +23,45 @@ pub(super) mod recorder;
 mod versions;
 pub(super) mod write_attempts;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicI64, AtomicU64},
+    },
+    time::Duration,
+};
+
+use shard_cache_membership::{identity::NodeId, view::View};
+use tokio::sync::watch;
 
 use crate::{
-    clock::Monotonic,
+    clock::{Clock, Monotonic},
+    clock_skew::PeerClocks,
+    cluster_map::ClusterMap,
+    context::NodeContext,
     coordinator::{
-        Consistency, Coordinator, Degrade, RequestOptions, Ttl, Unavailable,
-        context::recorder::Recorder,
+        Consistency, Degrade, RequestOptions, SEQUENCED_FOR, Ttl, Unavailable,
+        contention::RecentKeys,
+        context::{fences::Fences, recorder::Recorder},
+        exchange::in_flight::InFlightRequests,
+        hot_keys::HotKeys,
         placement::{Placement, count_owners},
         quorum::{OwnerSet, QuorumRequirement, QuorumRule},
         request::Hit,
+        settings::{OptionalDuration, Policy, Tuning},
     },
-    key::{Key, Slot},
+    key::{Database, Key, Slot},
     operation::{Lease, Substitute},
     receipts::ReceiptList,
     ring::slot_snapshot::SlotSnapshot,
-    store::{Base, Body, Record},
-    update::Function,
-    version::Version,
+    staging::Staging,
+    store::{Base, Body, Record, Store},
+    telemetry::{Metrics, PeerRequests, traces::Tracer},
+    transport::PeerTransport,
+    update::{Function, ValueLimits},
+    version::{HybridClock, Version},
+    wal::Wal,
+    workers::Workers,
 };
 
 /// Timeout of settling a key in the background.
@@ -100,9 +121,82 @@ impl<'a> RequestAttempt<'a> {
     }
 }
 
-impl Coordinator {
-    #[must_use]
-    pub fn is_single_owner(&self, key: &Key) -> bool {
+/// What all parts of the coordinator share. It has no reference to any of them. The fields of [`NodeContext`] are copied
+/// here, which saves each request an indirection.
+pub(super) struct CoordinatorContext {
+    pub(super) own: NodeId,
+    pub(super) process: Arc<AtomicU64>,
+    pub(super) policy: Policy,
+    pub(super) value_limits: ValueLimits,
+    pub(super) map: ClusterMap,
+    pub(super) store: Arc<Store>,
+    pub(super) staging: Arc<Staging>,
+    pub(super) wal: Wal,
+    pub(super) transport: Arc<dyn PeerTransport>,
+    pub(super) in_flight: Arc<InFlightRequests>,
+    pub(super) clock: Arc<dyn Clock>,
+    pub(super) hybrid: Arc<HybridClock>,
+    pub(super) view: watch::Receiver<Arc<View>>,
+    pub(super) workers: Arc<dyn Workers>,
+    pub(super) metrics: Arc<Metrics>,
+    /// The metrics of this node as an owner.
+    pub(super) own_requests: Arc<PeerRequests>,
+    pub(super) tracer: Tracer,
+    pub(super) hot_keys: HotKeys,
+    pub(super) fences: Fences,
+    default_ttl: OptionalDuration,
+    clocks: Arc<PeerClocks>,
+    draining: AtomicBool,
+    /// The latest result of [`Self::system_offset`].
+    system_offset: AtomicI64,
+    /// The sequencer of keys without a common hash tag is the executor of this key.
+    sequencer_key: Key,
+    sequenced: RecentKeys,
+}
+
+impl CoordinatorContext {
+    pub(super) fn new(
+        node: NodeContext,
+        in_flight: Arc<InFlightRequests>,
+        policy: Policy,
+        tuning: Tuning,
+        value_limits: ValueLimits,
+    ) -> Self {
+        Self {
+            own: node.own,
+            process: node.process,
+            policy,
+            value_limits,
+            map: node.map,
+            store: node.store,
+            staging: Arc::clone(node.replica.staging()),
+            wal: node.wal,
+            transport: node.transport,
+            in_flight,
+            clock: node.clock,
+            hybrid: node.hybrid,
+            view: node.view,
+            workers: node.workers,
+            own_requests: node.metrics.peers.of(node.own),
+            metrics: node.metrics,
+            tracer: node.tracer,
+            hot_keys: HotKeys::default(),
+            fences: Fences::default(),
+            default_ttl: OptionalDuration::new(tuning.default_ttl),
+            clocks: node.clocks,
+            draining: AtomicBool::new(false),
+            system_offset: AtomicI64::new(0),
+            sequencer_key: Key::new(Database::internal(b"sequencer")),
+            sequenced: RecentKeys::new(SEQUENCED_FOR),
+        }
+    }
+
+    pub(super) fn tune(&self, tuning: Tuning) {
+        self.default_ttl.set(tuning.default_ttl);
+    }
+
+    /// Whether only this node owns a key.
+    pub(super) fn is_single_owner(&self, key: &Key) -> bool {
         self.map.snapshot.of_single_owner(key, self.own).is_some()
     }
 
@@ -139,14 +233,14 @@ impl Coordinator {
     }
 
     /// Prefetches the slots and entries of these keys into the CPU cache before a batch of requests.
-    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+    pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
         let snapshot = self.map.snapshot.load();
         snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
         self.store.prefetch(keys);
     }
 
     /// Like [`Self::prefetch`], before atomic updates.
-    pub fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
+    pub(super) fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
         let snapshot = self.map.snapshot.load();
         snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
         self.store.prefetch_for_updates(keys);
@@ -157,16 +251,14 @@ impl Coordinator {
         placement.configuration.single_owner() != Some(self.own)
     }
 
-    /// This node's place among the owners of a key, from 0. `None` if it is no owner.
-    #[must_use]
-    pub fn owner_rank(&self, key: &Key) -> Option<usize> {
+    /// This node's place among the owners of a key, from 0.
+    pub(super) fn owner_rank(&self, key: &Key) -> Option<usize> {
         let placement = self.placement(key).ok()?;
         placement.position_of(self.own).map(usize::from)
     }
 
     /// How many owners have stored a write at `QUORUM` when it is acknowledged.
-    #[must_use]
-    pub fn acknowledging_owners(&self) -> u8 {
+    pub(super) fn acknowledging_owners(&self) -> u8 {
         let owners = self
             .map
             .snapshot

@@ -10,7 +10,7 @@
 //! - `large_values`: reads of large values. `single_owner`: reads of keys that only this node owns.
 
 pub(super) mod batch;
-pub(super) mod hedge;
+mod hedge;
 mod large_values;
 mod owner_reads;
 mod single_owner;
@@ -18,17 +18,18 @@ mod single_owner;
 use std::{
     iter::{once, repeat},
     ops::ControlFlow,
-    sync::Arc,
+    sync::{Arc, Weak},
     time::Duration,
 };
 
-use tokio::sync::SemaphorePermit;
+use futures_util::future::BoxFuture;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::{
     clock::Now,
     coordinator::{
-        Coordinator,
-        context::{RequestAttempt, preference::Preference, recorder::Recorder},
+        RequestOptions,
+        context::{CoordinatorContext, RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
             Exchange, ReadExchange,
             in_flight::ExchangeHandle,
@@ -39,10 +40,12 @@ use crate::{
         quorum::{
             Newest, OwnerSet, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
         },
+        read::hedge::HedgeBudget,
         request::{
             CommandResult, Consistency, Detail, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX,
-            RequestError, RequestOptions, Unavailable, UpdateReply,
+            RequestError, Unavailable, UpdateReply,
         },
+        settings::{OptionalDuration, Tuning},
     },
     key::Key,
     operation::{Failure, Kind, Operation, Projection},
@@ -191,7 +194,65 @@ pub(super) enum Resolution {
     Reconfigured,
 }
 
-impl Coordinator {
+/// The calls from reads to updates, which depend on reads. A read needs them only after a write with an unknown outcome,
+/// or if the key has an unfinished update or an intent.
+pub(super) trait Settler: Send + Sync {
+    /// Decides the value of a key with an empty update, and returns that value.
+    fn settle<'a>(
+        &'a self,
+        key: &'a Key,
+        options: RequestOptions,
+    ) -> BoxFuture<'a, Result<CommandResult, RequestError>>;
+
+    /// Ensures that this node's writes of a key with an unknown outcome have taken effect or never will.
+    fn complete_fence<'a>(
+        &'a self,
+        key: &'a Key,
+        options: RequestOptions,
+    ) -> BoxFuture<'a, Result<(), RequestError>>;
+}
+
+/// Executes quorum reads.
+pub(super) struct ReadCoordinator {
+    context: Arc<CoordinatorContext>,
+    settler: Weak<dyn Settler>,
+    hedge_after: OptionalDuration,
+    hedges: HedgeBudget,
+    /// Limits the concurrent fetches of large values.
+    large_reads: Semaphore,
+}
+
+impl ReadCoordinator {
+    pub(super) fn new(
+        context: &Arc<CoordinatorContext>,
+        tuning: Tuning,
+        settler: Weak<dyn Settler>,
+    ) -> Self {
+        let size_factor = crate::scale::size_factor(context.store.memory_limit_bytes());
+        Self {
+            context: Arc::clone(context),
+            settler,
+            hedge_after: OptionalDuration::new(tuning.hedge_after),
+            hedges: HedgeBudget::new(tuning.hedge_ratio),
+            large_reads: Semaphore::new(LARGE_READS_MAX * size_factor),
+        }
+    }
+
+    pub(super) fn tune(&self, tuning: Tuning) {
+        self.hedge_after.set(tuning.hedge_after);
+        self.hedges.set_ratio(tuning.hedge_ratio);
+    }
+
+    /// Fails only if the node has shut down.
+    fn settler(&self) -> Result<Arc<dyn Settler>, Unavailable> {
+        self.settler.upgrade().ok_or(Unavailable::Draining)
+    }
+
+    #[cfg(test)]
+    pub(super) fn large_reads(&self) -> &Semaphore {
+        &self.large_reads
+    }
+
     /// Reads a key. It is safe to drop the future at any time, because a read only copies existing records.
     pub(super) async fn read(
         &self,
@@ -205,7 +266,7 @@ impl Coordinator {
             && let Some(mut done) = self.read_at(local, key, projection, options)
         {
             if options.detail == Detail::WithTransactions {
-                done.is_near_transaction = self.store.has_recent_transaction(key);
+                done.is_near_transaction = self.context.store.has_recent_transaction(key);
             }
             return Ok(done);
         }
@@ -215,17 +276,20 @@ impl Coordinator {
         loop {
             attempts += 1;
             recorder.attempt();
-            let placement = self.placement(key)?;
-            let requirement = self.requirement(&placement, options, self.policy.read_quorum);
+            let placement = self.context.placement(key)?;
+            let requirement =
+                self.context
+                    .requirement(&placement, options, self.context.policy.read_quorum);
             recorder.planned(&placement, requirement);
-            self.check_reachable(&placement, requirement, options)
+            self.context
+                .check_reachable(&placement, requirement, options)
                 .await?;
             if attempts == 1
-                && self.fences.has(key)
+                && self.context.fences.has(key)
                 && options.is_strict()
                 && plan.settling == SettlePolicy::Allowed
             {
-                Box::pin(self.complete_fence(key, options)).await?;
+                self.settler()?.complete_fence(key, options).await?;
             }
             let avoids_transactions =
                 options.detail == Detail::WithTransactions && !is_near_transaction;
@@ -238,7 +302,7 @@ impl Coordinator {
             let result = match self.query_owners(attempt, projection, requirement).await {
                 // A link is reconnecting, so a second attempt may succeed.
                 Err(RequestError::NoQuorum { .. })
-                    if attempts == 1 && self.is_any_connecting(&placement) =>
+                    if attempts == 1 && self.context.is_any_connecting(&placement) =>
                 {
                     continue;
                 }
@@ -249,8 +313,8 @@ impl Coordinator {
                     let answered = replies.answered;
                     // Boxed because it is rare: it would enlarge the future of every read.
                     let resolving =
-                        match self.reply_of((&placement, options), projection, replies, || {
-                            self.clock.wall_millis()
+                        match self.reply_of(&placement, options, projection, replies, || {
+                            self.context.clock.wall_millis()
                         }) {
                             Ok(done) => {
                                 return Ok(CommandResult {
@@ -271,7 +335,9 @@ impl Coordinator {
                                     && Box::pin(self.finds_transaction(attempt, requirement)).await;
                             return Ok(done);
                         }
-                        Resolution::Retry if self.clock.monotonic() < options.deadline => continue,
+                        Resolution::Retry if self.context.clock.monotonic() < options.deadline => {
+                            continue;
+                        }
                         Resolution::Retry => return Err(read_timeout(answered, requirement)),
                         Resolution::Superseded if superseded < SUPERSEDED_MAX => {
                             superseded += 1;
@@ -296,9 +362,9 @@ impl Coordinator {
                     if waits < READ_WAITS_MAX && plan.settling == SettlePolicy::Allowed =>
                 {
                     if waits == READ_WAITS_MAX / 2 {
-                        self.note_leased(key);
+                        self.context.note_leased(key);
                     }
-                    Box::pin(self.await_transaction(&mut waits, &mut options)).await;
+                    Box::pin(self.context.await_transaction(&mut waits, &mut options)).await;
                     continue;
                 }
                 QuorumResult::Leased | QuorumResult::Unsettled => {
@@ -306,7 +372,9 @@ impl Coordinator {
                 }
             };
             // Boxed because it is rare: it would enlarge the future of every read.
-            let changed = self.await_reconfiguration(&placement, attempts, options, recorder);
+            let changed = self
+                .context
+                .await_reconfiguration(&placement, attempts, options, recorder);
             if !Box::pin(changed).await {
                 return Err(unresolved);
             }
@@ -337,8 +405,8 @@ impl Coordinator {
         if plan.settling == SettlePolicy::Never {
             return Err(UNSETTLED);
         }
-        self.metrics.reads_settled.inc();
-        let mut done = Box::pin(self.settle(key, options)).await?;
+        self.context.metrics.reads_settled.inc();
+        let mut done = self.settler()?.settle(key, options).await?;
         done.hit = done.hit.filter(|_| plan.projection != Projection::Version);
         done.is_near_transaction = true;
         Ok(done)
@@ -348,7 +416,8 @@ impl Coordinator {
     /// `Err`, to be passed to `resolve`.
     fn reply_of(
         &self,
-        (placement, options): (&Placement, RequestOptions),
+        placement: &Placement,
+        options: RequestOptions,
         projection: Projection,
         replies: ReadSummary,
         wall_millis: impl FnOnce() -> u64,
@@ -372,7 +441,7 @@ impl Coordinator {
                 record: Some(record),
                 ..
             } => {
-                let hit = self.hit(record, wall_millis());
+                let hit = self.context.hit(record, wall_millis());
                 (hit.is_some(), hit)
             }
             Newest::Value {
@@ -434,7 +503,7 @@ impl Coordinator {
                 })
             };
             match self
-                .resolve_at_holder((attempt, projection), newest, is_due, &done)
+                .resolve_at_holder(attempt, projection, newest, is_due, &done)
                 .await
             {
                 ControlFlow::Break(resolution) => return Ok(resolution),
@@ -470,7 +539,7 @@ impl Coordinator {
         };
         if is_due(holders) {
             attempt.recorder.note(Event::WriteBack);
-            let reference = self.own_reference(&record);
+            let reference = self.context.own_reference(&record);
             let attempt = RequestAttempt {
                 substitute: reference.as_ref(),
                 holders: if version == done.version {
@@ -482,20 +551,23 @@ impl Coordinator {
                 options: options.for_transfer(2 * record.payload_bytes()),
                 ..attempt
             };
-            match Box::pin(self.write_back(attempt, &record)).await {
+            match Box::pin(self.context.write_back(attempt, &record)).await {
                 Some(WriteOutcome::Acknowledged) => {}
                 Some(WriteOutcome::Reconfigured) => return Ok(Resolution::Reconfigured),
                 Some(WriteOutcome::Superseded { .. }) => return Ok(Resolution::Superseded),
                 Some(WriteOutcome::Hopeless)
                     if attempt.excluded == OwnerSet::NONE
                         && attempt.holders != OwnerSet::NONE
-                        && self.has_failed_logs() =>
+                        && self.context.has_failed_logs() =>
                 {
                     return Ok(Resolution::Unconfirmed(attempt.holders));
                 }
                 Some(WriteOutcome::Open | WriteOutcome::Hopeless) | None => {
-                    let requirement =
-                        self.requirement(placement, options, self.policy.write_quorum);
+                    let requirement = self.context.requirement(
+                        placement,
+                        options,
+                        self.context.policy.write_quorum,
+                    );
                     return Err(no_quorum(holders, requirement));
                 }
             }
@@ -505,7 +577,7 @@ impl Coordinator {
         let hit = if is_ghost {
             None
         } else {
-            self.hit(record, self.clock.wall_millis())
+            self.context.hit(record, self.context.clock.wall_millis())
         };
         drop(fetched.permit);
         Ok(Resolution::Answer(CommandResult {
@@ -542,7 +614,7 @@ impl Coordinator {
                 is_large,
                 ..
             } => {
-                if let Some(record) = self.staging.construct(attempt.key, version) {
+                if let Some(record) = self.context.staging.construct(attempt.key, version) {
                     let (record, permit) = (Some(record), None);
                     return FetchedRecord { record, permit };
                 }
@@ -581,22 +653,33 @@ impl Coordinator {
             Consistency::One => false,
             Consistency::Quorum | Consistency::All => {
                 let quorum = self
+                    .context
                     .policy
-                    .quorum_of(placement.owner_count(), self.policy.write_quorum);
+                    .quorum_of(placement.owner_count(), self.context.policy.write_quorum);
                 holders < quorum
             }
         }
     }
 
-    pub(super) async fn query_owners(
+    /// Asks a quorum for their versions of a key, before a write. Counts as a read towards the hedge budget.
+    pub(super) fn query_versions(
+        &self,
+        attempt: RequestAttempt<'_>,
+        requirement: QuorumRequirement,
+    ) -> impl Future<Output = Result<QuorumResult, RequestError>> {
+        self.hedges.earn(1);
+        self.query_owners(attempt, Projection::Version, requirement)
+    }
+
+    async fn query_owners(
         &self,
         attempt: RequestAttempt<'_>,
         projection: Projection,
         requirement: QuorumRequirement,
     ) -> Result<QuorumResult, RequestError> {
-        let now = self.clock.now();
-        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
-        let preference = Preference::new(attempt.placement, self.own, peer_health);
+        let now = self.context.clock.now();
+        let peer_health = |peer| self.context.transport.peer_health(peer, now.monotonic);
+        let preference = Preference::new(attempt.placement, self.context.own, peer_health);
         let handle = self.begin_read(attempt, projection, requirement, &preference, now)?;
         let result = self.await_quorum(&handle, attempt, requirement, &preference);
         let result = result.await;
@@ -634,10 +717,10 @@ impl Coordinator {
             deadline: attempt.options.deadline,
             hedge_at,
         };
-        let handle = self.in_flight.begin(exchange, schedule)?;
+        let handle = self.context.in_flight.begin(exchange, schedule)?;
         attempt.recorder.enter(Stage::Quorum);
         for (position, projection) in first_requests(first, projection) {
-            self.submit_read(&handle, attempt, position, projection, (true, now));
+            self.submit_read(&handle, attempt, position, projection, true, now);
         }
         Ok(handle)
     }
@@ -656,7 +739,7 @@ impl Coordinator {
             let woken = handle.wait().await;
             let step = handle.read(|read| match woken {
                 WakeReason::Actionable => {
-                    self.next_step(read, (attempt, requirement), preference, &mut is_hedging)
+                    self.next_step(read, attempt, requirement, preference, &mut is_hedging)
                 }
                 WakeReason::Expired => {
                     ControlFlow::Break(at_deadline(&read.tally).map(QuorumResult::Answered))
@@ -689,7 +772,8 @@ impl Coordinator {
     fn next_step(
         &self,
         read: &mut ReadExchange,
-        (attempt, requirement): (RequestAttempt<'_>, QuorumRequirement),
+        attempt: RequestAttempt<'_>,
+        requirement: QuorumRequirement,
         preference: &Preference,
         is_hedging: &mut bool,
     ) -> ControlFlow<Result<QuorumResult, RequestError>, Vec<u8>> {
@@ -698,7 +782,7 @@ impl Coordinator {
             if self.hedges.spend(1) {
                 tally.stall_all_open();
                 *is_hedging = true;
-                self.metrics.hedges.get(HedgeOutcome::Sent).inc();
+                self.context.metrics.hedges.get(HedgeOutcome::Sent).inc();
             } else {
                 attempt.recorder.note(Event::HedgeRefused);
             }
@@ -765,12 +849,14 @@ impl Coordinator {
         if let Ok(permit) = self.large_reads.try_acquire() {
             return Some(permit);
         }
-        self.metrics.transit_waits.inc();
-        let left = options.deadline.saturating_sub(self.clock.monotonic());
+        self.context.metrics.transit_waits.inc();
+        let left = options
+            .deadline
+            .saturating_sub(self.context.clock.monotonic());
         tokio::select! {
             biased;
             permit = self.large_reads.acquire() => permit.ok(),
-            () = self.clock.sleep(left) => None,
+            () = self.context.clock.sleep(left) => None,
         }
     }
 
@@ -801,8 +887,13 @@ impl Coordinator {
                 .recorder
                 .begin_exchange(attempt, Purpose::Fetch, [holder]),
         }));
-        let deadline = options.deadline.min(self.clock.monotonic() + FETCH_TIMEOUT);
-        let handle = self.in_flight.begin(exchange, Schedule::until(deadline));
+        let deadline = options
+            .deadline
+            .min(self.context.clock.monotonic() + FETCH_TIMEOUT);
+        let handle = self
+            .context
+            .in_flight
+            .begin(exchange, Schedule::until(deadline));
         let handle = handle.ok()?;
         attempt.recorder.enter(Stage::Fetch);
         for position in (0..requirement.owners).filter(|position| *position != holder) {
@@ -827,7 +918,8 @@ impl Coordinator {
             attempt,
             position,
             projection,
-            (true, self.clock.now()),
+            true,
+            self.context.clock.now(),
         );
     }
 
@@ -839,7 +931,8 @@ impl Coordinator {
         attempt: RequestAttempt<'_>,
         position: u8,
         projection: Projection,
-        (is_awaited, now): (bool, Now),
+        is_awaited: bool,
+        now: Now,
     ) {
         let RequestAttempt {
             placement,
@@ -854,12 +947,13 @@ impl Coordinator {
             return handle.not_sent(position);
         }
         let (projection, function) = match attempt.function {
-            _ if owner.node_id == self.own => (projection.for_local_copy(), None),
+            _ if owner.node_id == self.context.own => (projection.for_local_copy(), None),
             // Large arguments do not fit into a message.
             Some(function)
                 if projection == PROMPT_RECORD && function.payload_bytes() <= FLAT_BYTES_MAX =>
             {
-                let bytes_max = u32::try_from(self.updates.values.large_bytes).unwrap_or(u32::MAX);
+                let bytes_max =
+                    u32::try_from(self.context.value_limits.large_bytes).unwrap_or(u32::MAX);
                 let bytes_max = bytes_max.clamp(1, PROMPT_VALUE_BYTES_MAX);
                 (
                     Projection::RecordUpTo(bytes_max),
@@ -887,6 +981,7 @@ impl Coordinator {
             },
         };
         let sent = self
+            .context
             .transport
             .submit(owner.node_id, operation, now, is_awaited);
         if sent.is_err() {

@@ -3,16 +3,23 @@
 //! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
 //! how it was executed). [Local reads](local_reads) use this path too.
 
-pub(super) mod local_reads;
+mod local_reads;
 
-use std::{cell::Cell, sync::RwLockReadGuard, time::Duration};
+use std::{
+    cell::Cell,
+    sync::{Arc, RwLockReadGuard, Weak},
+    time::Duration,
+};
+
+use arc_swap::ArcSwapOption;
 
 use crate::{
     clock::{Monotonic, Now},
     coordinator::{
-        Coordinator,
+        context::CoordinatorContext,
+        read::ReadCoordinator,
         request::{Command, CommandResult, Hit, PROMPT_RECORD, RequestOptions},
-        single_owner::local_reads::LocalReads,
+        single_owner::local_reads::{LocalReads, Readable},
     },
     key::Key,
     operation::{OwnUpdate, Projection},
@@ -33,7 +40,8 @@ const RECENT_UPDATE_MILLIS: u64 = 3000;
 /// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
 /// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
 pub struct SingleOwner<'a> {
-    pub(super) coordinator: &'a Coordinator,
+    pub(super) context: &'a CoordinatorContext,
+    reads: &'a ReadCoordinator,
     options: RequestOptions,
     now: Now,
     owns_all: bool,
@@ -48,11 +56,11 @@ pub struct SingleOwner<'a> {
 
 impl Drop for SingleOwner<'_> {
     fn drop(&mut self) {
-        let Coordinator {
+        let CoordinatorContext {
             metrics,
             own_requests,
             ..
-        } = self.coordinator;
+        } = self.context;
         let (hits, misses) = (self.hits.get(), self.misses.get());
         if self.local_reads.is_some() && hits + misses > 0 {
             metrics.local_reads.inc_by(hits + misses);
@@ -81,22 +89,24 @@ impl SingleOwner<'_> {
     /// other owners or the request needs the general path.
     pub fn execute(&self, key: &Key, command: &Command) -> Option<CommandResult> {
         let Self {
-            coordinator,
+            context,
             options,
             now,
             ..
         } = self;
-        let local = || coordinator.single_owner_slot_at(key, || *now);
+        let local = || self.reads.single_owner_slot_at(key, || *now);
         let done = match command {
             Command::Get => {
-                let done = coordinator.read_at(local()?, key, PROMPT_RECORD, *options)?;
-                coordinator.count_lookup(&done);
+                let done = self.reads.read_at(local()?, key, PROMPT_RECORD, *options)?;
+                context.count_lookup(&done);
                 done
             }
-            Command::Exists => coordinator.read_at(local()?, key, Projection::Version, *options)?,
+            Command::Exists => self
+                .reads
+                .read_at(local()?, key, Projection::Version, *options)?,
             Command::Set { value, ttl } => {
-                let (body, ttl) = (Body::Value(value.clone()), coordinator.effective_ttl(*ttl));
-                self.set(key, &coordinator.new_record(body, ttl, now.wall_millis))?
+                let (body, ttl) = (Body::Value(value.clone()), context.effective_ttl(*ttl));
+                self.set(key, &context.new_record(body, ttl, now.wall_millis))?
             }
             Command::Evaluate(_) | Command::Delete | Command::Update { .. } => return None,
         };
@@ -111,7 +121,7 @@ impl SingleOwner<'_> {
             return None;
         }
         let Applied::Stored { replaced } =
-            self.coordinator
+            self.context
                 .store
                 .write(key, record, version.stamp.millis())
         else {
@@ -139,9 +149,9 @@ impl SingleOwner<'_> {
         if !keys.iter().all(|key| self.may_read(key)) {
             return None;
         }
-        let (coordinator, mut hits) = (self.coordinator, 0);
-        let now_millis = coordinator.hybrid.now(self.now.wall_millis).millis();
-        coordinator.store.read_borrowed(keys, now_millis, |found| {
+        let (context, mut hits) = (self.context, 0);
+        let now_millis = context.hybrid.now(self.now.wall_millis).millis();
+        context.store.read_borrowed(keys, now_millis, |found| {
             if found
                 .version
                 .is_some_and(|it| self.is_ahead(it) || keys.len() > 1 && self.may_be_partial(it))
@@ -185,7 +195,7 @@ impl SingleOwner<'_> {
     pub(super) fn may_read(&self, key: &Key) -> bool {
         self.local_reads
             .as_ref()
-            .is_some_and(|it| it.permits(self.coordinator, key))
+            .is_some_and(|it| it.permits(self.context, key))
             || self.owns(key)
     }
 
@@ -197,14 +207,14 @@ impl SingleOwner<'_> {
     /// Updates a key with a function of its value. Returns `None` if the key has other owners, or if the update needs
     /// the general path.
     pub fn update(&self, key: &Key, compute: Compute<'_>) -> Option<()> {
-        let coordinator = self.coordinator;
+        let context = self.context;
         self.owns(key).then_some(())?;
         (0..ATTEMPTS_MAX).find(|_| {
-            coordinator.transport.update_own(OwnUpdate {
+            context.transport.update_own(OwnUpdate {
                 key,
                 compute: &mut *compute,
-                version: coordinator.version_at(self.now.wall_millis),
-                limits: coordinator.updates.values,
+                version: context.version_at(self.now.wall_millis),
+                limits: context.value_limits,
             })
         })?;
         self.note_key(key);
@@ -219,17 +229,14 @@ impl SingleOwner<'_> {
         growth_bytes: usize,
         change: &mut dyn FnMut(Tree, Option<u64>, u64) -> Tree,
     ) -> Option<()> {
-        let coordinator = self.coordinator;
+        let context = self.context;
         self.owns(key).then_some(())?;
         let edit = Edit {
-            version: &|| coordinator.version_at(self.now.wall_millis),
+            version: &|| context.version_at(self.now.wall_millis),
             growth_bytes,
             change,
         };
-        coordinator
-            .store
-            .edit(key, edit)
-            .then(|| self.note_key(key))
+        context.store.edit(key, edit).then(|| self.note_key(key))
     }
 
     pub(super) const fn wall_millis(&self) -> u64 {
@@ -239,7 +246,7 @@ impl SingleOwner<'_> {
     /// Whether this node is the only owner of a key, and has no fence for it.
     #[inline]
     pub(super) fn owns(&self, key: &Key) -> bool {
-        self.owns_all || self.coordinator.is_single_owner(key) && !self.coordinator.fences.has(key)
+        self.owns_all || self.context.is_single_owner(key) && !self.context.fences.has(key)
     }
 
     /// The time at which this `SingleOwner` was created.
@@ -249,38 +256,64 @@ impl SingleOwner<'_> {
 
     /// The time since this `SingleOwner` was created.
     pub fn taken(&self) -> Duration {
-        let now = self.coordinator.clock.monotonic();
+        let now = self.context.clock.monotonic();
         now.saturating_sub(self.now.monotonic)
     }
 
     #[inline]
     pub(super) fn note_key(&self, key: &Key) {
-        let (hot_keys, clock) = (&self.coordinator.hot_keys, &*self.coordinator.clock);
-        hot_keys.note(key, self.options.deadline, clock);
+        self.context.note_request(key, self.options.deadline);
     }
 
     /// Records the metrics of `count` successful requests that took `taken` each.
     pub fn count(&self, op: Op, count: u64, taken: Duration) {
         let outcome = OperationOutcome::Ok;
-        self.coordinator.count_many(op, outcome, count, taken);
+        self.context.count_many(op, outcome, count, taken);
     }
 }
 
-impl Coordinator {
-    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
-    /// first request, has other owners, if the deadline has passed, or if the log fails.
-    pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        let slots = &self.map.snapshot;
-        if !slots.is_single_owner_of_all() && !self.is_single_owner(first) || self.wal.has_failure()
+/// Decides whether requests can use this node's store without an exchange, and gives them a [`SingleOwner`].
+pub(super) struct FastPath {
+    context: Arc<CoordinatorContext>,
+    reads: Arc<ReadCoordinator>,
+    /// The slots that permit local reads.
+    readable: ArcSwapOption<Readable>,
+    /// For the task that publishes `readable`.
+    weak_self: Weak<Self>,
+}
+
+impl FastPath {
+    pub(super) fn new(
+        context: &Arc<CoordinatorContext>,
+        reads: &Arc<ReadCoordinator>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| Self {
+            context: Arc::clone(context),
+            reads: Arc::clone(reads),
+            readable: ArcSwapOption::empty(),
+            weak_self: weak_self.clone(),
+        })
+    }
+
+    /// Returns a `SingleOwner` that executes requests with these options.
+    pub(super) fn single_owner(
+        &self,
+        first: &Key,
+        options: RequestOptions,
+    ) -> Option<SingleOwner<'_>> {
+        let slots = &self.context.map.snapshot;
+        if !slots.is_single_owner_of_all() && !self.context.is_single_owner(first)
+            || self.context.wal.has_failure()
         {
             return None;
         }
-        let (now, changes_blocked) = (self.clock.now(), slots.block_changes());
+        let (now, changes_blocked) = (self.context.clock.now(), slots.block_changes());
         (now.monotonic < options.deadline).then(|| SingleOwner {
-            coordinator: self,
+            context: &self.context,
+            reads: &self.reads,
             options,
             now,
-            owns_all: slots.is_single_owner_of_all() && self.fences.len() == 0,
+            owns_all: slots.is_single_owner_of_all() && self.context.fences.len() == 0,
             local_reads: None,
             hits: Cell::new(0),
             misses: Cell::new(0),
@@ -289,18 +322,25 @@ impl Coordinator {
         })
     }
 
-    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
-    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
-    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        if !self.map.backlog.is_kept() {
+    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners.
+    pub(super) fn local_reader(
+        &self,
+        first: &Key,
+        options: RequestOptions,
+    ) -> Option<SingleOwner<'_>> {
+        if !self.context.map.backlog.is_kept() {
             self.begin_local_reads();
         }
-        let (changes_blocked, now) = (self.map.snapshot.block_changes(), self.clock.now());
+        let (changes_blocked, now) = (
+            self.context.map.snapshot.block_changes(),
+            self.context.clock.now(),
+        );
         let local_reads = self
             .local_reads(now.monotonic)
-            .filter(|it| it.permits(self, first))?;
+            .filter(|it| it.permits(&self.context, first))?;
         (now.monotonic < options.deadline).then(|| SingleOwner {
-            coordinator: self,
+            context: &self.context,
+            reads: &self.reads,
             options,
             now,
             owns_all: false,

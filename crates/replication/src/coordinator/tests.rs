@@ -3,15 +3,15 @@
 //! the machine therefore does not matter.
 
 use bytes::Bytes;
-use shard_cache_membership::identity::BootId;
+use shard_cache_membership::identity::{BootId, NodeId};
 
 use super::*;
 use crate::{
-    clock::LeapClock,
+    clock::{Clock, LeapClock},
     clock_skew::Sample,
     coordinator::{
-        context::RequestAttempt,
         explanation::{OwnerAnswer, Purpose},
+        read::LARGE_READS_MAX,
         request::PROMPT_VALUE_BYTES_MAX,
     },
     hints::PendingHints,
@@ -21,7 +21,7 @@ use crate::{
         Bootstrap, Ring, RingMember, Shape, slot_snapshot::SlotSnapshot, table::SlotTable,
         zone::ZonedMember,
     },
-    store::{Absence, Body, Form, Lookup, Record, Value},
+    store::{Absence, Body, Form, Lookup, Record, Store, Value},
     telemetry::traces::Tracer,
     test_nodes::{Behaviour, Peers, QUORUMS, coordinator_with, hints_of},
     transport::{Completions, LinkState},
@@ -486,7 +486,8 @@ async fn concurrent_fetches_of_large_values_are_limited() {
     world.put(2, newest);
     let turns = world
         .coordinator
-        .large_reads
+        .reads
+        .large_reads()
         .acquire_many(LARGE_READS_MAX as u32);
     let turns = turns.await.unwrap();
     let late = world.get().await.unwrap_err();
@@ -495,7 +496,7 @@ async fn concurrent_fetches_of_large_values_are_limited() {
     let read = world.get().await.unwrap();
     assert_eq!(value_of(&read).map(<[u8]>::len), Some(large));
     assert_eq!(
-        world.coordinator.large_reads.available_permits(),
+        world.coordinator.reads.large_reads().available_permits(),
         LARGE_READS_MAX
     );
 }

@@ -13,7 +13,7 @@
 
 mod changed;
 mod commit;
-pub(super) mod decisions;
+mod decisions;
 mod intents;
 mod key_rounds;
 mod own_copies;
@@ -23,14 +23,23 @@ mod resolve;
 pub(super) mod sequencer;
 mod single_owner;
 
-use std::{convert::Infallible, sync::Arc, time::Duration};
+use std::{
+    convert::Infallible,
+    sync::{Arc, Weak},
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 
 use self::key_rounds::Promise;
 use crate::{
     coordinator::{
-        Coordinator, Degrade, Hit, RequestError, RequestOptions, context::recorder::Recorder,
+        Degrade, Hit, RequestError, RequestOptions,
+        context::{CoordinatorContext, recorder::Recorder},
+        read::ReadCoordinator,
+        single_owner::FastPath,
+        transaction::{decisions::DecisionRecords, resolve::Resolutions, sequencer::Sequencing},
+        update::UpdateCoordinator,
     },
     intent::Content,
     key::Key,
@@ -46,7 +55,6 @@ use crate::{
 };
 
 pub use self::own_copies::OwnCopies;
-pub(super) use self::resolve::Resolutions;
 
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;
@@ -120,13 +128,13 @@ pub struct Observed {
     /// The time of a mark that can have replaced a version of the key, or 0.
     pub mark_millis: u64,
     /// Whether a write quorum holds the version, so that no later read returns an older one.
-    pub(super) is_on_quorum: bool,
-    pub(super) is_leased: bool,
+    is_on_quorum: bool,
+    is_leased: bool,
     /// The record, if the read has returned it with its exact expiry.
-    pub(super) record: Option<Box<Record>>,
-    pub(super) promise: Option<Box<Promise>>,
+    record: Option<Box<Record>>,
+    promise: Option<Box<Promise>>,
     /// Set if only this node's copy was read.
-    pub(super) copy: Option<Box<OwnCopy>>,
+    copy: Option<Box<OwnCopy>>,
 }
 
 impl Observed {
@@ -188,7 +196,7 @@ pub struct Rewritten {
 /// One attempt of a transaction. Dropping it releases its leases. If a commit is dropped, its keys stay blocked until the
 /// leases expire.
 pub struct DistributedTransaction<'a> {
-    coordinator: &'a Coordinator,
+    coordinator: &'a TransactionCoordinator,
     options: TransactionOptions,
     lease: Lease,
     /// If the transaction is sampled, the spans of the present step and of the attempt.
@@ -202,16 +210,46 @@ pub struct DistributedTransaction<'a> {
     pub rewritten: Vec<Rewritten>,
 }
 
-impl Coordinator {
+/// Begins transactions, forwards them to the sequencer, and resolves their intents.
+pub(super) struct TransactionCoordinator {
+    context: Arc<CoordinatorContext>,
+    reads: Arc<ReadCoordinator>,
+    updates: Arc<UpdateCoordinator>,
+    fast_path: Arc<FastPath>,
+    decision_records: DecisionRecords,
+    sequencing: Sequencing,
+    resolutions: Resolutions,
+    /// For the tasks that resolve intents.
+    weak_self: Weak<Self>,
+}
+
+impl TransactionCoordinator {
+    pub(super) fn new(
+        context: &Arc<CoordinatorContext>,
+        reads: &Arc<ReadCoordinator>,
+        updates: &Arc<UpdateCoordinator>,
+        fast_path: &Arc<FastPath>,
+    ) -> Arc<Self> {
+        Arc::new_cyclic(|weak_self| Self {
+            context: Arc::clone(context),
+            reads: Arc::clone(reads),
+            updates: Arc::clone(updates),
+            fast_path: Arc::clone(fast_path),
+            decision_records: DecisionRecords::of_decisions(),
+            sequencing: Sequencing::default(),
+            resolutions: Resolutions::default(),
+            weak_self: weak_self.clone(),
+        })
+    }
+
     /// Begins an attempt.
-    #[must_use]
-    pub fn begin_transaction(
+    pub(super) fn begin_transaction(
         &self,
         options: TransactionOptions,
         trace: Option<Arc<SpanScope>>,
     ) -> DistributedTransaction<'_> {
         let holder = Holder {
-            id: self.next_version(),
+            id: self.context.next_version(),
             millis: lease_millis(options.conflicts),
             waiting_since: options.waiting_since.map_or(0, |it| it.stamp.raw()),
         };
@@ -286,9 +324,9 @@ impl<'a> DistributedTransaction<'a> {
                 return std::future::pending().await;
             }
             loop {
-                coordinator.clock.sleep(LEASE_RENEWAL).await;
+                coordinator.context.clock.sleep(LEASE_RENEWAL).await;
                 keys.iter()
-                    .for_each(|key| coordinator.send_lease(key, lease));
+                    .for_each(|key| coordinator.updates.send_lease(key, lease));
             }
         }
     }
@@ -302,17 +340,17 @@ impl<'a> DistributedTransaction<'a> {
 
     pub fn release_leases(&mut self) {
         for key in self.leased.drain(..) {
-            self.coordinator.release(&key, self.lease);
+            self.coordinator.updates.release(&key, self.lease);
         }
     }
 
     fn round_recorder(&self) -> Recorder<'_> {
-        Recorder::of_round(self.coordinator, self.trace())
+        Recorder::of_round(&self.coordinator.context, self.trace())
     }
 
     /// The options of a round that begins now.
     fn round_options(&self) -> RequestOptions {
-        let now = self.coordinator.clock.monotonic();
+        let now = self.coordinator.context.clock.monotonic();
         RequestOptions::quorum(now, now + self.options.timeout)
     }
 }

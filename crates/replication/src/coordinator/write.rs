@@ -11,20 +11,47 @@ mod once;
 mod restamping;
 mod restore;
 
+use std::sync::{Arc, atomic::AtomicU64};
+
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
 use crate::{
     coordinator::{
-        Coordinator, RequestError,
+        RequestError,
+        context::CoordinatorContext,
         placement::Placement,
         quorum::QuorumRequirement,
+        read::ReadCoordinator,
         request::{CommandResult, RequestOptions, Unavailable},
+        update::UpdateCoordinator,
     },
     key::Key,
     update::UpdateOutcome,
 };
 
-impl Coordinator {
+/// Executes Sets and Deletes. A write of a contended key continues as an update.
+pub(super) struct WriteCoordinator {
+    context: Arc<CoordinatorContext>,
+    reads: Arc<ReadCoordinator>,
+    updates: Arc<UpdateCoordinator>,
+    /// Until this time of the monotonic clock, Sets are executed one by one and not in batches.
+    batching_paused_until_millis: AtomicU64,
+}
+
+impl WriteCoordinator {
+    pub(super) fn new(
+        context: &Arc<CoordinatorContext>,
+        reads: &Arc<ReadCoordinator>,
+        updates: &Arc<UpdateCoordinator>,
+    ) -> Self {
+        Self {
+            context: Arc::clone(context),
+            reads: Arc::clone(reads),
+            updates: Arc::clone(updates),
+            batching_paused_until_millis: AtomicU64::new(0),
+        }
+    }
+
     /// Whether a write that an owner may have stored must keep its version.
     fn is_at_most_once(&self, options: RequestOptions) -> bool {
         #[cfg(feature = "planted-bugs")]
@@ -40,7 +67,9 @@ impl Coordinator {
         placement: &Placement,
         options: RequestOptions,
     ) -> QuorumRequirement {
-        let requirement = self.requirement(placement, options, self.policy.write_quorum);
+        let requirement =
+            self.context
+                .requirement(placement, options, self.context.policy.write_quorum);
         #[cfg(feature = "planted-bugs")]
         let requirement = with_planted_bugs(requirement);
         requirement
@@ -49,7 +78,7 @@ impl Coordinator {
     /// Fences the key of a plain write that has failed, if it must not take effect after later requests.
     fn fence_after(&self, key: &Key, error: &RequestError, options: RequestOptions) {
         if error.is_unknown() && self.is_at_most_once(options) {
-            self.fences.add(key);
+            self.context.fences.add(key);
         }
     }
 }

@@ -182,7 +182,8 @@ impl Requests {
                 .forward_transactions(
                     sequencer,
                     payload,
-                    (PATIENCE * (1 << earlier), timeout),
+                    PATIENCE * (1 << earlier),
+                    timeout,
                     self.trace.as_ref(),
                 )
                 .await?;

@@ -4,7 +4,8 @@ use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
     coordinator::{
-        Coordinator, RequestOptions, Unavailable,
+        RequestOptions, Unavailable,
+        context::CoordinatorContext,
         placement::{Placement, count_owners},
         quorum::{QuorumRequirement, QuorumRule},
     },
@@ -16,19 +17,14 @@ use crate::{
 const LINK_WAIT_MAX: Duration = Duration::from_millis(500);
 const LINK_PAUSE: Duration = Duration::from_millis(5);
 
-impl Coordinator {
-    /// Rejects new requests. Requests in progress continue.
-    pub fn stop_admitting(&self) {
+impl CoordinatorContext {
+    /// Rejects new requests.
+    pub(in crate::coordinator) fn stop_admitting(&self) {
         self.draining.store(true, Ordering::SeqCst);
     }
 
-    /// Checks whether the node accepts requests. Called once for each request, before any other work. A request that
-    /// has passed this check is completed, with retries, even if the node starts to leave.
-    ///
-    /// # Errors
-    /// [`Unavailable::Draining`] when the node is leaving, [`Unavailable::Clock`] when its clock disagrees with most of
-    /// its peers.
-    pub fn check_admitting(&self) -> Result<(), Unavailable> {
+    /// Checks whether the node accepts requests.
+    pub(in crate::coordinator) fn check_admitting(&self) -> Result<(), Unavailable> {
         if self.draining.load(Ordering::SeqCst) {
             return Err(Unavailable::Draining);
         }
@@ -39,10 +35,7 @@ impl Coordinator {
     }
 
     /// Checks whether the node can serve requests for keys.
-    ///
-    /// # Errors
-    /// [`Unavailable::Joining`] before it has a ring, or as [`Self::check_admitting`].
-    pub fn check_serving(&self) -> Result<(), Unavailable> {
+    pub(in crate::coordinator) fn check_serving(&self) -> Result<(), Unavailable> {
         self.check_admitting()?;
         let first = self.map.snapshot.configuration(Slot(0));
         first.map(|_| ()).ok_or(Unavailable::Joining)
@@ -116,7 +109,7 @@ impl Coordinator {
     }
 
     /// The error for a slot whose owners wait for failed members.
-    pub(crate) fn stall_error(&self, slot: Slot) -> Option<Unavailable> {
+    pub(in crate::coordinator) fn stall_error(&self, slot: Slot) -> Option<Unavailable> {
         let stall = self.map.stalls.of(slot)?;
         // An owner may have become full meanwhile.
         self.map.stale.mark([slot]);

@@ -1,12 +1,12 @@
 //! Adds a write to the backlog of local reads if this node has coordinated it, and its own copy lacks it.
 
 use crate::{
-    coordinator::{CommandResult, Coordinator, RequestError},
+    coordinator::{CommandResult, RequestError, context::CoordinatorContext},
     key::Key,
     version::Version,
 };
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Call this before a write is acknowledged. Adds its key to the backlog if the own copy is older than `version`, or if
     /// the version is unknown.
     #[inline]
@@ -16,8 +16,8 @@ impl Coordinator {
         }
     }
 
-    /// Like [`Self::note_written`], for transactions that the sequencer has executed. `None` if it has not listed the keys.
-    pub fn note_forwarded(&self, changed: Option<Vec<Key>>) {
+    /// Like [`Self::note_written`], for transactions that the sequencer has executed.
+    pub(in crate::coordinator) fn note_forwarded(&self, changed: Option<Vec<Key>>) {
         match changed {
             Some(keys) => keys.iter().for_each(|key| self.note_written(key, None)),
             None => self.map.backlog.begin_epoch(),

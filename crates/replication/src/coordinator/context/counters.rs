@@ -4,14 +4,22 @@ use std::time::Duration;
 
 use crate::{
     clock::Monotonic,
-    coordinator::{CommandResult, Coordinator, RequestError, RequestOptions, Unavailable},
+    coordinator::{
+        CommandResult, RequestError, RequestOptions, Unavailable, context::CoordinatorContext,
+    },
+    key::Key,
     telemetry::{Lookup, Op, OperationOutcome},
 };
 
-impl Coordinator {
-    /// Records the metrics of an operation that arrived at `arrived` and has ended. `Ok(true)` means that it succeeded
-    /// with fewer owners than its consistency level requires.
-    pub(crate) fn count_ended(
+impl CoordinatorContext {
+    /// Counts a request towards the hot keys. `deadline` decides whether it is sampled.
+    #[inline]
+    pub(in crate::coordinator) fn note_request(&self, key: &Key, deadline: Monotonic) {
+        self.hot_keys.note(key, deadline, &*self.clock);
+    }
+
+    /// Records the metrics of an operation that arrived at `arrived` and has ended.
+    pub(in crate::coordinator) fn count_ended(
         &self,
         op: Op,
         result: Result<bool, &RequestError>,

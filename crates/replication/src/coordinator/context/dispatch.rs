@@ -8,7 +8,8 @@ use smallvec::SmallVec;
 use crate::{
     clock::{Monotonic, Now},
     coordinator::{
-        Coordinator, context::preference::Preference, exchange::in_flight::ExchangeHandle,
+        context::{CoordinatorContext, preference::Preference},
+        exchange::in_flight::ExchangeHandle,
         placement::Placement,
     },
     key::Slot,
@@ -19,7 +20,7 @@ use crate::{
 
 /// Collects the operations of a batch, and sends them.
 pub(in crate::coordinator) struct Dispatch<'a> {
-    pub(in crate::coordinator) coordinator: &'a Coordinator,
+    pub(in crate::coordinator) context: &'a CoordinatorContext,
     pub(in crate::coordinator) now: Now,
     deadline: Monotonic,
     /// The most operations that a group can get.
@@ -39,13 +40,13 @@ pub(in crate::coordinator) fn group_capacity(most: usize, groups: usize) -> usiz
 
 impl<'a> Dispatch<'a> {
     pub(in crate::coordinator) fn new(
-        coordinator: &'a Coordinator,
+        context: &'a CoordinatorContext,
         capacity: usize,
         deadline: Monotonic,
     ) -> Self {
         Self {
-            coordinator,
-            now: coordinator.clock.now(),
+            context,
+            now: context.clock.now(),
             deadline,
             capacity,
             health: SmallVec::new(),
@@ -54,11 +55,11 @@ impl<'a> Dispatch<'a> {
     }
 
     pub(in crate::coordinator) fn preference(&mut self, placement: &Placement) -> Preference {
-        Preference::new(placement, self.coordinator.own, |peer| {
+        Preference::new(placement, self.context.own, |peer| {
             if let Some((_, health)) = self.health.iter().find(|(known, _)| *known == peer) {
                 return *health;
             }
-            let health = (self.coordinator.transport).peer_health(peer, self.now.monotonic);
+            let health = (self.context.transport).peer_health(peer, self.now.monotonic);
             self.health.push((peer, health));
             health
         })
@@ -79,7 +80,8 @@ impl<'a> Dispatch<'a> {
     pub(in crate::coordinator) fn operation(
         &self,
         position_byte: u8,
-        (slot, configuration): (Slot, SlotConfiguration),
+        slot: Slot,
+        configuration: SlotConfiguration,
         kind: Kind,
     ) -> Operation {
         Operation {
@@ -100,7 +102,7 @@ impl<'a> Dispatch<'a> {
         is_awaited: bool,
         operation: Operation,
     ) {
-        let group = (owner, is_awaited || owner == self.coordinator.own);
+        let group = (owner, is_awaited || owner == self.context.own);
         let place = self.groups.iter().position(|(known, _)| *known == group);
         let place = place.unwrap_or_else(|| {
             let capacity = group_capacity(self.capacity, self.groups.len());
@@ -111,12 +113,12 @@ impl<'a> Dispatch<'a> {
     }
 
     pub(in crate::coordinator) fn send(mut self, handle: &ExchangeHandle<'_>) {
-        let Coordinator {
+        let CoordinatorContext {
             own,
             transport,
             in_flight,
             ..
-        } = self.coordinator;
+        } = self.context;
         // Peers come first, so that they work while this node executes its own operations. Operations that a link may delay
         // precede the others of their peer, so that both travel in one message.
         self.groups

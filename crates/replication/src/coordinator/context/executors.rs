@@ -6,8 +6,9 @@ use std::time::Duration;
 use shard_cache_membership::{identity::NodeId, record::Phase};
 
 use crate::{
-    coordinator::Coordinator,
-    key::Key,
+    clock::Monotonic,
+    coordinator::context::CoordinatorContext,
+    key::{Database, Key, KeyHash, hash_tag},
     ring::RingMember,
     transport::{LinkState, PeerHealth},
 };
@@ -19,7 +20,10 @@ const SILENCE_MAX: Duration = Duration::from_millis(100);
 /// A node is *slow* if its round-trip time exceeds twice the best one by this much.
 const SLOW_MARGIN: Duration = Duration::from_millis(5);
 
-impl Coordinator {
+/// How long a key is *sequenced* after a conflict, or after the sequencer has reported that other nodes use it.
+pub const SEQUENCED_FOR: Duration = Duration::from_secs(1);
+
+impl CoordinatorContext {
     /// Returns the first reachable owner that is not `excluded`, is not slow, and neither joins nor leaves. `None` if that is
     /// this node, or if there is none.
     pub(in crate::coordinator) fn executor_of(
@@ -57,15 +61,13 @@ impl Coordinator {
             })
     }
 
-    /// The lower median of this node's round-trip times to its peers, which it publishes. `None` until it is measured.
-    #[must_use]
-    pub fn round_trip(&self) -> Option<Duration> {
+    /// The lower median of this node's round-trip times to its peers, which it publishes.
+    pub(in crate::coordinator) fn round_trip(&self) -> Option<Duration> {
         self.transport.round_trip_of(self.own)
     }
 
     /// Whether this node's round-trip time is far above that of the best member.
-    #[must_use]
-    pub fn is_slow(&self) -> bool {
+    pub(in crate::coordinator) fn is_slow(&self) -> bool {
         self.round_trip().is_some_and(|own| {
             own > SLOW_MARGIN && {
                 let members = Vec::from_iter(self.view.borrow().present().map(|it| it.node_id));
@@ -78,6 +80,38 @@ impl Coordinator {
                 )
             }
         })
+    }
+
+    /// The sequencer of a transaction on these keys, unless that is this node.
+    pub(in crate::coordinator) fn sequencer<'a>(
+        &self,
+        mut keys: impl Iterator<Item = &'a Key>,
+        failed: &[NodeId],
+    ) -> Option<NodeId> {
+        let tag_of = |key: &'a Key| hash_tag(Database::of_stored(key.bytes()).1);
+        let first = keys
+            .next()
+            .filter(|_| self.map.partitioner.key_hash == KeyHash::Redis);
+        let tagged = first.filter(|first| {
+            tag_of(first).is_some_and(|tag| keys.all(|it| tag_of(it) == Some(tag)))
+        });
+        self.executor_of(tagged.unwrap_or(&self.sequencer_key), failed)
+    }
+
+    /// Marks the key with this hash as one for which the transactions of several nodes compete.
+    pub(in crate::coordinator) fn note_sequenced(&self, hash: u64, now: Monotonic) {
+        self.sequenced.insert(hash, now);
+    }
+
+    /// Whether the requests of the key with this hash go to the sequencer.
+    #[inline]
+    pub(in crate::coordinator) fn is_sequenced(&self, hash: u64, now: Monotonic) -> bool {
+        self.sequenced.contains(hash, now)
+    }
+
+    /// Notes that a request keeps waiting for a transaction on a key. Later Redis commands then join the transactions.
+    pub(in crate::coordinator) fn note_leased(&self, key: &Key) {
+        self.note_sequenced(key.hash(), self.clock.monotonic());
     }
 }
 

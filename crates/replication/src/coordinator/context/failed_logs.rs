@@ -2,18 +2,17 @@
 //! have an unknown outcome, and its key could not be read until a quorum has settled it.
 
 use crate::{
-    coordinator::{Coordinator, RequestOptions, Unavailable},
+    coordinator::{RequestOptions, Unavailable, context::CoordinatorContext},
     key::Key,
     ring::{RingMember, slot::Configuration},
     transport::LinkState,
     update::NotUpdated,
 };
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Whether the write-ahead log of this node or of a reachable peer fails or lacks room.
     #[inline]
-    #[must_use]
-    pub fn has_failed_logs(&self) -> bool {
+    pub(in crate::coordinator) fn has_failed_logs(&self) -> bool {
         self.wal.has_failure() || self.transport.has_failed_logs()
     }
 
@@ -32,8 +31,8 @@ impl Coordinator {
         self.check_logs_of(&placement.configuration, requirement.least)
     }
 
-    /// Like [`Self::check_logs`], for a flush. It needs a write quorum and a cover of each slot.
-    pub(crate) fn check_logs_of_all_slots(&self) -> Result<(), Unavailable> {
+    /// Like [`Self::check_logs`], for a flush.
+    pub(in crate::coordinator) fn check_logs_of_all_slots(&self) -> Result<(), Unavailable> {
         if !self.has_failed_logs() {
             return Ok(());
         }

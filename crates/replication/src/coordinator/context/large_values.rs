@@ -7,7 +7,9 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator, context::RequestAttempt, placement::Placement, request::RequestOptions,
+        context::{CoordinatorContext, RequestAttempt},
+        placement::Placement,
+        request::RequestOptions,
     },
     key::Key,
     operation::Substitute,
@@ -33,7 +35,7 @@ impl RequestOptions {
     }
 }
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Returns a delta or a patch from which the other owners can compute `new` from `base`. Adds a patch to the backlog.
     /// Returns `None` if there are no other owners, if a member supports neither, or if it would be too large.
     pub(in crate::coordinator) fn patch(
@@ -42,13 +44,14 @@ impl Coordinator {
         base: &Record,
         new: &Record,
     ) -> Option<Arc<Substitute>> {
-        self.substitute_for((attempt.key, attempt.placement), base, new)
+        self.substitute_for(attempt.key, attempt.placement, base, new)
     }
 
     /// Like [`Self::patch`], without an attempt.
     pub(in crate::coordinator) fn substitute_for(
         &self,
-        (key, placement): (&Key, &Placement),
+        key: &Key,
+        placement: &Placement,
         base: &Record,
         new: &Record,
     ) -> Option<Arc<Substitute>> {
@@ -62,7 +65,7 @@ impl Coordinator {
                 changes,
             })));
         }
-        if old.size() <= self.updates.values.large_bytes {
+        if old.size() <= self.value_limits.large_bytes {
             return None;
         }
         let patch = Patch::between((base.version, old), value)?;
@@ -72,7 +75,7 @@ impl Coordinator {
 
     /// A reference for the write-back of a large tree, which most owners have or can construct.
     pub(in crate::coordinator) fn own_reference(&self, record: &Record) -> Option<Arc<Substitute>> {
-        let is_large = record.value()?.tree()?.bytes() > self.updates.values.large_bytes;
+        let is_large = record.value()?.tree()?.bytes() > self.value_limits.large_bytes;
         is_large.then(|| Arc::new(Substitute::Reference(self.own)))
     }
 
@@ -145,7 +148,9 @@ impl Coordinator {
     /// The client cannot learn the outcome, although the update was applied.
     pub(in crate::coordinator) async fn fetch_staged_part(
         &self,
-        (key, source, deadline): (&Key, NodeId, Monotonic),
+        key: &Key,
+        source: NodeId,
+        deadline: Monotonic,
         outcome: &mut UpdateOutcome,
     ) -> Result<(), UpdateError> {
         let Some(part @ (StagedPart::Before(version) | StagedPart::Reply(version))) =

@@ -7,8 +7,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
-        context::executors::is_responsive,
+        context::{CoordinatorContext, executors::is_responsive},
         exchange::{
             Exchange,
             in_flight::ExchangeHandle,
@@ -28,7 +27,7 @@ const LINK_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Deadline for returning results to the node that forwarded the updates.
 const REPORT_TIMEOUT: Monotonic = Monotonic::from_secs(5);
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Creates an entry in the table of in-flight requests. The results of the updates arrive at this entry.
     pub(in crate::coordinator) fn expect_results(
         &self,

@@ -5,8 +5,7 @@ use std::{sync::atomic::Ordering, time::Duration};
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
-        context::recorder::Recorder,
+        context::{CoordinatorContext, recorder::Recorder},
         explanation::{Event, Stage},
         placement::Placement,
         request::RequestOptions,
@@ -24,7 +23,7 @@ const TOMBSTONES_PAUSE: Monotonic = Monotonic::from_millis(20);
 const RECONFIGURE_PAUSE: Duration = Duration::from_millis(10);
 const RECONFIGURE_PAUSE_MAX: Duration = Duration::from_millis(200);
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Pauses before the next attempt of a request whose key a transaction holds. `waits` counts the pauses, and the first
     /// one extends the deadline. Returns whether the deadline allows another attempt.
     pub(in crate::coordinator) async fn await_transaction(
@@ -51,8 +50,8 @@ impl Coordinator {
         has_time
     }
 
-    /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
-    pub fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
+    /// Lengthens a pause by up to its own length.
+    pub(in crate::coordinator) fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
         // Process ids are random.
         let jitter = (self.process.load(Ordering::Acquire)).rotate_left(draw.wrapping_mul(7)) as u8;
         pause + pause * u32::from(jitter) / 256

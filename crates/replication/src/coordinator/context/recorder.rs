@@ -12,8 +12,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
-        context::RequestAttempt,
+        context::{CoordinatorContext, RequestAttempt},
         exchange::{
             in_flight::ExchangeHandle,
             replica_requests::{ReplicaRequests, ReplicaSpans},
@@ -44,7 +43,7 @@ const STAGES_MAX: usize = 128;
 const EVENTS_MAX: usize = 32;
 
 pub(in crate::coordinator) struct Recorder<'a> {
-    coordinator: &'a Coordinator,
+    context: &'a CoordinatorContext,
     /// Set if the request is sampled or explained.
     recording: Option<Box<Recording>>,
 }
@@ -73,16 +72,16 @@ struct Timeline {
 
 impl<'a> Recorder<'a> {
     /// Creates a recorder that only updates metrics.
-    pub(in crate::coordinator) const fn off(coordinator: &'a Coordinator) -> Self {
+    pub(in crate::coordinator) const fn off(context: &'a CoordinatorContext) -> Self {
         Self {
-            coordinator,
+            context,
             recording: None,
         }
     }
 
     /// Creates a recorder for rounds of an update or a transaction. Their requests to owners get spans below `trace`.
     pub(in crate::coordinator) fn of_round(
-        coordinator: &'a Coordinator,
+        context: &'a CoordinatorContext,
         trace: Option<&Arc<SpanScope>>,
     ) -> Self {
         let recording = trace.filter(|it| it.admit_part()).map(|scope| Recording {
@@ -95,7 +94,7 @@ impl<'a> Recorder<'a> {
             }),
         });
         Self {
-            coordinator,
+            context,
             recording: recording.map(Box::new),
         }
     }
@@ -103,20 +102,18 @@ impl<'a> Recorder<'a> {
     /// Starts recording a request. The time since its arrival counts as `Stage::Admission`. `trace` is set if the
     /// request is sampled.
     pub(in crate::coordinator) fn begin(
-        coordinator: &'a Coordinator,
-        (op, key): (Op, &Key),
+        context: &'a CoordinatorContext,
+        op: Op,
+        key: &Key,
         options: RequestOptions,
         trace: Option<&Arc<SpanScope>>,
     ) -> Self {
         let is_explained = options.detail.is_explained();
         let trace = trace.filter(|it| it.admit_part());
         if trace.is_none() && !is_explained {
-            return Self::off(coordinator);
+            return Self::off(context);
         }
-        let admitted = coordinator
-            .clock
-            .monotonic()
-            .saturating_sub(options.arrived);
+        let admitted = context.clock.monotonic().saturating_sub(options.arrived);
         let timeline = Timeline::new(options.arrived, admitted);
         let span = trace.map(|scope| {
             let name = if op.is_write() {
@@ -126,7 +123,7 @@ impl<'a> Recorder<'a> {
             };
             let mut span = scope.child(name, SpanKind::Internal);
             span.note([key_hash(key)]);
-            let slot = i64::from(key.slot(coordinator.map.partitioner).0);
+            let slot = i64::from(key.slot(context.map.partitioner).0);
             span.note([KeyValue::new("shard_cache.slot", slot)]);
             span
         });
@@ -137,7 +134,7 @@ impl<'a> Recorder<'a> {
             timeline: Mutex::new(timeline),
         };
         Self {
-            coordinator,
+            context,
             recording: Some(Box::new(recording)),
         }
     }
@@ -154,7 +151,7 @@ impl<'a> Recorder<'a> {
 
     fn record(&self, change: impl FnOnce(&mut Timeline, Monotonic)) {
         if let Some(recording) = &self.recording {
-            let now = self.coordinator.clock.monotonic();
+            let now = self.context.clock.monotonic();
             change(&mut lock(&recording.timeline), now);
         }
     }
@@ -182,7 +179,7 @@ impl<'a> Recorder<'a> {
     }
 
     pub(in crate::coordinator) fn note(&self, event: Event) {
-        let metrics = &self.coordinator.metrics;
+        let metrics = &self.context.metrics;
         let counter = match event {
             Event::HedgeRefused => Some(metrics.hedges.get(HedgeOutcome::NoBudget)),
             Event::Restamped => Some(&metrics.restamps),
@@ -217,9 +214,9 @@ impl<'a> Recorder<'a> {
             slot: attempt.placement.slot,
         });
         Some(Box::new(ReplicaRequests {
-            clock: Arc::clone(&self.coordinator.clock),
+            clock: Arc::clone(&self.context.clock),
             since: attempt.options.arrived,
-            requests: self.requests(recording, attempt, (purpose, Choice::First), positions),
+            requests: self.requests(recording, attempt, purpose, Choice::First, positions),
             spans: spans.map(Arc::new),
         }))
     }
@@ -237,9 +234,8 @@ impl<'a> Recorder<'a> {
             Choice::First | Choice::Next => Event::OwnerReplaced,
         });
         if let Some(recording) = &self.recording {
-            let reason = (Purpose::Read, choice);
             let positions = positions.iter().copied();
-            let more = self.requests(recording, attempt, reason, positions);
+            let more = self.requests(recording, attempt, Purpose::Read, choice, positions);
             handle.read(|read| {
                 if let Some(requests) = &mut read.requests {
                     requests.requests.extend(more);
@@ -252,20 +248,21 @@ impl<'a> Recorder<'a> {
         &self,
         recording: &Recording,
         attempt: RequestAttempt<'_>,
-        (purpose, choice): (Purpose, Choice),
+        purpose: Purpose,
+        choice: Choice,
         positions: impl IntoIterator<Item = u8>,
     ) -> Vec<ReplicaRequest> {
-        let now = self.coordinator.clock.monotonic();
+        let now = self.context.clock.monotonic();
         let number = lock(&recording.timeline).attempts;
-        let view = Arc::clone(&self.coordinator.view.borrow());
+        let view = Arc::clone(&self.context.view.borrow());
         let owners = attempt.placement.configuration.owners();
         let requests = positions.into_iter().filter_map(|position| {
             let node_id = owners.get(usize::from(position))?.node_id;
             Some(ReplicaRequest {
                 position,
                 node_id,
-                name: self.coordinator.map.names.of(&view, node_id),
-                is_local: node_id == self.coordinator.own,
+                name: self.context.map.names.of(&view, node_id),
+                is_local: node_id == self.context.own,
                 purpose,
                 attempt: number,
                 choice,
@@ -303,7 +300,7 @@ impl<'a> Recorder<'a> {
         result: &Result<CommandResult, RequestError>,
         options: RequestOptions,
     ) -> Option<Box<Explanation>> {
-        self.coordinator.count(op, result, options);
+        self.context.count(op, result, options);
         self.end_uncounted(result)
     }
 
@@ -314,10 +311,7 @@ impl<'a> Recorder<'a> {
         result: &Result<CommandResult, RequestError>,
     ) -> Option<Box<Explanation>> {
         self.enter(Stage::Answer);
-        let Self {
-            coordinator,
-            recording,
-        } = self;
+        let Self { context, recording } = self;
         let Recording {
             is_explained,
             span,
@@ -328,7 +322,7 @@ impl<'a> Recorder<'a> {
         if let Some(mut span) = span {
             timeline.end_span(&mut span, result);
         }
-        is_explained.then(|| coordinator.explain(&mut timeline))?
+        is_explained.then(|| context.explain(&mut timeline))?
     }
 }
 
@@ -386,7 +380,7 @@ impl Timeline {
     }
 }
 
-impl Coordinator {
+impl CoordinatorContext {
     fn explain(&self, timeline: &mut Timeline) -> Option<Box<Explanation>> {
         let (placement, needed) = timeline.planned.take()?;
         let owners = placement.configuration.owners().iter();

@@ -3,12 +3,12 @@
 use std::{sync::atomic::Ordering, time::Duration};
 
 use crate::{
-    coordinator::Coordinator,
+    coordinator::context::CoordinatorContext,
     store::{Body, Record},
     version::Version,
 };
 
-impl Coordinator {
+impl CoordinatorContext {
     /// Returns a new version above `newer`, the version that an owner has reported. Returns `None` if `newer` is too
     /// far ahead of this node's clock.
     pub(in crate::coordinator) fn version_above(&self, newer: Version) -> Option<Version> {
@@ -21,15 +21,12 @@ impl Coordinator {
     }
 
     /// The present hybrid time in milliseconds.
-    #[must_use]
-    pub fn now_millis(&self) -> u64 {
+    pub(in crate::coordinator) fn now_millis(&self) -> u64 {
         self.hybrid.now(self.clock.wall_millis()).millis()
     }
 
-    /// Time of the system clock minus hybrid time, in milliseconds. The result ignores the jitter of reading two clocks, so
-    /// that an expiry converts to the same system time in each command.
-    #[must_use]
-    pub fn system_offset(&self) -> i64 {
+    /// Time of the system clock minus hybrid time, in milliseconds.
+    pub(in crate::coordinator) fn system_offset(&self) -> i64 {
         const JITTER_MILLIS: i64 = 2;
         let (before, system) = (
             self.now_millis().cast_signed(),

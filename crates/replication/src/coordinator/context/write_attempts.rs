@@ -11,8 +11,7 @@ use crate::planted;
 use crate::{
     clock::Now,
     coordinator::{
-        Coordinator,
-        context::{RequestAttempt, preference::Preference},
+        context::{CoordinatorContext, RequestAttempt, preference::Preference},
         exchange::{
             Exchange, Hinting, WriteExchange,
             in_flight::ExchangeHandle,
@@ -115,7 +114,16 @@ impl AttemptResult {
     }
 }
 
-impl Coordinator {
+/// The owner to which a write is sent.
+#[derive(Clone, Copy)]
+struct Recipient {
+    position: u8,
+    node_id: NodeId,
+    /// Whether the request waits for this owner's reply.
+    is_awaited: bool,
+}
+
+impl CoordinatorContext {
     /// Copies the record that a read has found to a write quorum, before the read returns. Owners with a newer version
     /// count towards the quorum as well. Returns `None` if the deadline passed first or the table of in-flight requests
     /// is full.
@@ -156,7 +164,7 @@ impl Coordinator {
                 _logged = Box::pin(self.log_ahead(attempt, tree)).await;
             }
         }
-        let handle = self.begin_write(attempt, (requirement, on_newer), record)?;
+        let handle = self.begin_write(attempt, requirement, on_newer, record)?;
         let result = loop {
             let woken = handle.wait().await;
             let step = handle.write(|write| match write.tally.release() {
@@ -166,13 +174,13 @@ impl Coordinator {
             let Some(ControlFlow::Continue(position)) = step else {
                 break step.and_then(ControlFlow::break_value);
             };
-            self.submit_write(
-                &handle,
-                attempt,
-                (Origin::Valid, record),
-                (position, self.own),
-                (true, self.clock.now()),
-            );
+            let own = Recipient {
+                position,
+                node_id: self.own,
+                is_awaited: true,
+            };
+            let now = self.clock.now();
+            self.submit_write(&handle, attempt, Origin::Valid, record, own, now);
         };
         attempt.recorder.finish_exchange(handle);
         Ok(result
@@ -200,7 +208,8 @@ impl Coordinator {
     pub(in crate::coordinator) fn begin_write_exchange(
         &self,
         attempt: RequestAttempt<'_>,
-        (requirement, on_newer): (QuorumRequirement, OnNewer),
+        requirement: QuorumRequirement,
+        on_newer: OnNewer,
         record: &Record,
         hinting: Hinting,
     ) -> Result<(ExchangeHandle<'_>, OwnerSet, Now), Unavailable> {
@@ -257,7 +266,8 @@ impl Coordinator {
     fn begin_write(
         &self,
         attempt: RequestAttempt<'_>,
-        (requirement, on_newer): (QuorumRequirement, OnNewer),
+        requirement: QuorumRequirement,
+        on_newer: OnNewer,
         record: &Record,
     ) -> Result<ExchangeHandle<'_>, Unavailable> {
         // An owner that misses an intent gets a hint for the value that replaces it.
@@ -267,16 +277,15 @@ impl Coordinator {
             Hinting::Enabled
         };
         let (handle, awaited, now) =
-            self.begin_write_exchange(attempt, (requirement, on_newer), record, hinting)?;
+            self.begin_write_exchange(attempt, requirement, on_newer, record, hinting)?;
         let placement = attempt.placement;
         let submit = |position, node_id| {
-            self.submit_write(
-                &handle,
-                attempt,
-                (on_newer.origin(), record),
-                (position, node_id),
-                (awaited.contains(position), now),
-            )
+            let recipient = Recipient {
+                position,
+                node_id,
+                is_awaited: awaited.contains(position),
+            };
+            self.submit_write(&handle, attempt, on_newer.origin(), record, recipient, now)
         };
         let mut own_position = None;
         for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
@@ -296,10 +305,16 @@ impl Coordinator {
         &self,
         handle: &ExchangeHandle<'_>,
         attempt: RequestAttempt<'_>,
-        (origin, record): (Origin, &Record),
-        (position, node_id): (u8, NodeId),
-        (is_awaited, now): (bool, Now),
+        origin: Origin,
+        record: &Record,
+        recipient: Recipient,
+        now: Now,
     ) {
+        let Recipient {
+            position,
+            node_id,
+            is_awaited,
+        } = recipient;
         let placement = attempt.placement;
         #[cfg(feature = "planted-bugs")]
         if origin == Origin::Client && self.is_left_out(placement, node_id) {

@@ -5,7 +5,6 @@ use smallvec::SmallVec;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{dispatch::Dispatch, preference::Preference},
         exchange::{
             Exchange,
@@ -16,7 +15,8 @@ use crate::{
         placement::Placement,
         quorum::{QuorumRequirement, ReadOutcome, ReadTally},
         read::{
-            ReadSummary, at_deadline, first_requests, first_tally, hedge, owner_reads::OwnerReads,
+            ReadCoordinator, ReadSummary, at_deadline, first_requests, first_tally, hedge,
+            owner_reads::OwnerReads,
         },
         request::{CommandResult, Detail, PROMPT_RECORD, RequestError, RequestOptions},
     },
@@ -80,10 +80,9 @@ impl Plans {
     }
 }
 
-impl Coordinator {
-    /// Executes `Op::Get` or `Op::Exists` for at most [`BATCH_KEYS_MAX`] keys, and returns the results in order. The reads
-    /// that have a result count as requests in metrics. It is safe to drop the future at any time.
-    pub async fn read_batch(
+impl ReadCoordinator {
+    /// Executes `Op::Get` or `Op::Exists` for at most [`BATCH_KEYS_MAX`] keys, and returns the results in order.
+    pub(in crate::coordinator) async fn read_batch(
         &self,
         op: Op,
         keys: &[Key],
@@ -98,18 +97,27 @@ impl Coordinator {
         let (mut hits, mut misses) = (0, 0);
         for (key, result) in keys.iter().zip(&results) {
             let Some(result) = result else { continue };
-            self.hot_keys.note(key, options.deadline, &*self.clock);
+            self.context.note_request(key, options.deadline);
             match result {
                 Ok(done) if !done.degraded && done.found => hits += 1,
                 Ok(done) if !done.degraded => misses += 1,
-                _ => self.count(op, result, options),
+                _ => self.context.count(op, result, options),
             }
         }
-        let taken = self.clock.monotonic().saturating_sub(options.arrived);
-        self.count_many(op, OperationOutcome::Ok, hits + misses, taken);
+        let taken = self
+            .context
+            .clock
+            .monotonic()
+            .saturating_sub(options.arrived);
+        self.context
+            .count_many(op, OperationOutcome::Ok, hits + misses, taken);
         if op == Op::Get {
-            self.metrics.lookups.get(Lookup::Hit).inc_by(hits);
-            self.metrics.lookups.get(Lookup::Miss).inc_by(misses);
+            self.context.metrics.lookups.get(Lookup::Hit).inc_by(hits);
+            self.context
+                .metrics
+                .lookups
+                .get(Lookup::Miss)
+                .inc_by(misses);
         }
         results
     }
@@ -125,7 +133,7 @@ impl Coordinator {
             keys.len() <= BATCH_KEYS_MAX,
             "more keys than a token can number"
         );
-        if self.fences.has_any(keys) {
+        if self.context.fences.has_any(keys) {
             return vec![None; keys.len()];
         }
         let mut query = Query {
@@ -160,7 +168,7 @@ impl Coordinator {
         dispatch: &mut Dispatch<'_>,
         Plans { plans, of_keys }: &mut Plans,
     ) -> Option<()> {
-        let snapshot = self.map.snapshot.load();
+        let snapshot = self.context.map.snapshot.load();
         snapshot.prefetch_owners(query.keys.iter().map(|key| snapshot.slot(key)));
         plans.reserve(PLANS_USUAL);
         for key in query.keys {
@@ -176,7 +184,11 @@ impl Coordinator {
                 configuration: configuration.clone(),
                 newcomers: snapshot.newcomers(slot),
             };
-            let requirement = self.requirement(&placement, query.options, self.policy.read_quorum);
+            let requirement = self.context.requirement(
+                &placement,
+                query.options,
+                self.context.policy.read_quorum,
+            );
             let preference = dispatch.preference(&placement);
             if preference.reachable < requirement.least {
                 return None;
@@ -199,7 +211,7 @@ impl Coordinator {
         plans: &mut Plans,
     ) -> Result<ExchangeHandle<'_>, Unanswered> {
         let Query { keys, options, .. } = query;
-        let mut dispatch = Dispatch::new(self, 1, options.deadline);
+        let mut dispatch = Dispatch::new(&self.context, 1, options.deadline);
         self.plan(query, &mut dispatch, plans)
             .ok_or(Unanswered::NotSent)?;
         let mut batch = Box::new(ReadBatch::with_capacity(keys.len()));
@@ -208,8 +220,8 @@ impl Coordinator {
             let (_, plan) = plans.of_key(index);
             let first = plan.preference.first(plan.requirement.required);
             batch.push(first_tally(plan.requirement, first, query.projection));
-            for request in first_requests(first, query.projection) {
-                self.ask(&mut reads, (query, plans), index, request);
+            for (position, projection) in first_requests(first, query.projection) {
+                self.ask(&mut reads, query, plans, index, position, projection);
             }
         }
         reads.finish(&mut batch, &mut dispatch);
@@ -225,7 +237,10 @@ impl Coordinator {
             deadline: options.deadline,
             hedge_at: hedge_delay.map(|delay| dispatch.now.monotonic + delay),
         };
-        let handle = self.in_flight.begin(Exchange::ReadBatch(batch), schedule);
+        let handle = self
+            .context
+            .in_flight
+            .begin(Exchange::ReadBatch(batch), schedule);
         let handle = handle.map_err(|_full| Unanswered::NotSent)?;
         self.hedges.earn(keys.len() as u8);
         dispatch.send(&handle);
@@ -237,9 +252,11 @@ impl Coordinator {
     fn ask(
         &self,
         reads: &mut OwnerReads,
-        (query, plans): (Query<'_>, &Plans),
+        query: Query<'_>,
+        plans: &Plans,
         index: usize,
-        (position, projection): (u8, Projection),
+        position: u8,
+        projection: Projection,
     ) {
         let (slot, plan) = plans.of_key(index);
         let owner = plan.placement.configuration.owners()[usize::from(position)].node_id;
@@ -247,7 +264,7 @@ impl Coordinator {
             key: query.keys[index].clone(),
             slot,
             configuration: plan.id,
-            projection: match owner == self.own {
+            projection: match owner == self.context.own {
                 true => projection.for_local_copy(),
                 false => projection,
             },
@@ -287,13 +304,15 @@ impl Coordinator {
     fn hedge_reads(&self, batch: &mut ReadBatch) {
         let late = batch.open as u8;
         if !self.hedges.spend(late) {
-            self.metrics
+            self.context
+                .metrics
                 .hedges
                 .get(HedgeOutcome::NoBudget)
                 .inc_by(late.into());
             return;
         }
-        self.metrics
+        self.context
+            .metrics
             .hedges
             .get(HedgeOutcome::Sent)
             .inc_by(late.into());
@@ -305,7 +324,7 @@ impl Coordinator {
     }
 
     fn query_more(&self, batch: &mut ReadBatch, query: Query<'_>, plans: &Plans) -> Dispatch<'_> {
-        let mut dispatch = Dispatch::new(self, 1, query.options.deadline);
+        let mut dispatch = Dispatch::new(&self.context, 1, query.options.deadline);
         let mut reads = OwnerReads::new(batch.wanting, query.avoids_transactions);
         for index in 0..batch.reads.len() {
             let ReadOutcome::QueryMore { owners } = batch.reads[index].1 else {
@@ -314,8 +333,7 @@ impl Coordinator {
             let preference = dispatch.preference(&plans.of_key(index).1.placement);
             batch.change(index, |tally| {
                 for position in preference.next(tally, owners) {
-                    let request = (position, query.projection);
-                    self.ask(&mut reads, (query, plans), index, request);
+                    self.ask(&mut reads, query, plans, index, position, query.projection);
                 }
             });
         }
@@ -329,7 +347,7 @@ impl Coordinator {
         mut reads: Vec<(ReadTally, ReadOutcome)>,
         plans: &Plans,
     ) -> Vec<BatchedRead> {
-        let wall_millis = self.clock.wall_millis();
+        let wall_millis = self.context.clock.wall_millis();
         let is_near_transaction =
             query.options.detail == Detail::WithTransactions && !query.avoids_transactions;
         let result_of = |(index, (tally, outcome)): (usize, &mut (ReadTally, ReadOutcome))| {
@@ -342,7 +360,8 @@ impl Coordinator {
                 },
             };
             let done = self.reply_of(
-                (&plans.of_key(index).1.placement, query.options),
+                &plans.of_key(index).1.placement,
+                query.options,
                 query.projection,
                 replies,
                 || wall_millis,

@@ -28,14 +28,14 @@ pub(super) fn delay(late_after: impl Iterator<Item = Option<Duration>>, max: Dur
 
 /// The token bucket.
 #[derive(Debug)]
-pub(in crate::coordinator) struct HedgeBudget {
+pub(super) struct HedgeBudget {
     earned_per_read: AtomicI64,
     saved: AtomicI64,
 }
 
 impl HedgeBudget {
     /// Creates a budget that allows hedging `ratio` (0 to 1) of all reads.
-    pub(in crate::coordinator) fn new(ratio: f64) -> Self {
+    pub(super) fn new(ratio: f64) -> Self {
         let earned = earned(ratio);
         Self {
             earned_per_read: AtomicI64::new(earned),
@@ -44,7 +44,7 @@ impl HedgeBudget {
     }
 
     /// Changes the ratio. 0 also empties the bucket.
-    pub(in crate::coordinator) fn set_ratio(&self, ratio: f64) {
+    pub(super) fn set_ratio(&self, ratio: f64) {
         let earned = earned(ratio);
         self.earned_per_read.store(earned, Ordering::Relaxed);
         if earned == 0 {
@@ -53,7 +53,7 @@ impl HedgeBudget {
     }
 
     /// Adds the fraction of a token that each of these reads earns to the bucket.
-    pub(in crate::coordinator) fn earn(&self, reads: u8) {
+    pub(super) fn earn(&self, reads: u8) {
         let saved = self.saved.load(Ordering::Relaxed);
         if saved < HEDGES_SAVED_MAX * HEDGE_COST {
             // Concurrent calls can overwrite each other's changes, so the budget is approximate.

@@ -6,11 +6,10 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::RequestAttempt,
         explanation::Event,
         quorum::{Newest, WriteOutcome},
-        read::Resolution,
+        read::{ReadCoordinator, Resolution},
         request::{CommandResult, PROMPT_RECORD, RequestOptions, UpdateReply},
     },
     key::Key,
@@ -20,10 +19,10 @@ use crate::{
     version::Version,
 };
 
-impl Coordinator {
+impl ReadCoordinator {
     /// The options for the further attempts of a read, whose first one may have spent its time on a fetch.
     pub(super) fn after_fetch(&self, key: &Key, options: RequestOptions) -> RequestOptions {
-        let held = self.staging.held(key);
+        let held = self.context.staging.held(key);
         options.for_transfer(2 * held.iter().map(Record::payload_bytes).max().unwrap_or(0))
     }
 
@@ -44,27 +43,31 @@ impl Coordinator {
             key: attempt.key.clone(),
             version,
             source,
-            purpose: match self.is_owner(attempt.placement) {
+            purpose: match self.context.is_owner(attempt.placement) {
                 true => Purpose::Write,
                 false => Purpose::Read,
             },
         };
         tokio::select! {
             biased;
-            result = self.obtain_until(wanted_from(first), deadline) => if let Ok(record) = result? {
+            result = self.context.obtain_until(wanted_from(first), deadline) => if let Ok(record) = result? {
                 return Some(record);
             },
-            () = self.await_failure(first, true), if first != self.own => {}
+            () = self.context.await_failure(first, true), if first != self.context.own => {}
         }
-        if self.clock.monotonic() < deadline {
+        if self.context.clock.monotonic() < deadline {
             return None;
         }
-        let others =
-            (owners.iter().map(|it| it.node_id)).filter(|it| ![first, self.own].contains(it));
+        let others = (owners.iter().map(|it| it.node_id))
+            .filter(|it| ![first, self.context.own].contains(it));
         // Each is tried twice, because a try can join the running fetch from the failed source.
         for source in others.clone().chain(others).chain([first]) {
-            let until = self.clock.monotonic() + deadline.saturating_sub(arrived);
-            if let Ok(record) = self.obtain_until(wanted_from(source), until).await? {
+            let until = self.context.clock.monotonic() + deadline.saturating_sub(arrived);
+            if let Ok(record) = self
+                .context
+                .obtain_until(wanted_from(source), until)
+                .await?
+            {
                 return Some(record);
             }
         }
@@ -77,7 +80,8 @@ impl Coordinator {
     /// `is_due` tells whether a version must be written back. The owners then get a reference to its holder.
     pub(super) async fn resolve_at_holder(
         &self,
-        (attempt, projection): (RequestAttempt<'_>, Projection),
+        attempt: RequestAttempt<'_>,
+        projection: Projection,
         mut newest: Newest,
         is_due: impl Fn(Version) -> bool,
         done: &CommandResult,
@@ -113,7 +117,10 @@ impl Coordinator {
             _ => return ControlFlow::Continue(newest),
         };
         if is_due(version) {
-            let Some(source) = source.map(|it| it.node_id).filter(|it| *it != self.own) else {
+            let Some(source) = source
+                .map(|it| it.node_id)
+                .filter(|it| *it != self.context.own)
+            else {
                 return ControlFlow::Continue(newest);
             };
             attempt.recorder.note(Event::WriteBack);
@@ -161,15 +168,15 @@ impl Coordinator {
             body: Body::Value(Value::EMPTY),
         };
         let mut owners = attempt.placement.configuration.owners().iter();
-        let third = owners.find(|it| ![self.own, source].contains(&it.node_id));
-        match third.filter(|_| self.is_owner(attempt.placement)) {
+        let third = owners.find(|it| ![self.context.own, source].contains(&it.node_id));
+        match third.filter(|_| self.context.is_owner(attempt.placement)) {
             // Without the third owner, the quorum needs this node, which must fetch the value first.
             Some(third) => tokio::select! {
                 biased;
-                outcome = self.write_back(attempt, &record) => outcome,
-                () = self.await_failure(third.node_id, true) => None,
+                outcome = self.context.write_back(attempt, &record) => outcome,
+                () = self.context.await_failure(third.node_id, true) => None,
             },
-            None => self.write_back(attempt, &record).await,
+            None => self.context.write_back(attempt, &record).await,
         }
     }
 }

@@ -55,11 +55,11 @@ impl OwnerReads {
 
     /// Executes the reads of this node's own copies, and adds the others to `dispatch`.
     pub(super) fn finish(mut self, batch: &mut ReadBatch, dispatch: &mut Dispatch<'_>) {
-        let (coordinator, now) = (dispatch.coordinator, dispatch.now);
+        let (context, now) = (dispatch.context, dispatch.now);
         for group in &mut self.groups {
             let (owner, reads) = (group.owner, std::mem::take(&mut group.reads));
             let key_bytes = || reads.iter().map(|it| it.key.bytes().len()).sum::<usize>();
-            let is_own = owner == coordinator.own;
+            let is_own = owner == context.own;
             if !(is_own || reads.len() > 1 && key_bytes() <= KEYS_BYTES_MAX) {
                 for (read, place) in reads.into_iter().zip(&group.places) {
                     let number = batch.add_operation(&[*place]);
@@ -69,16 +69,16 @@ impl OwnerReads {
                 continue;
             }
             let number = batch.add_operation(&group.places);
-            let first = (reads[0].slot, reads[0].configuration);
+            let (slot, configuration) = (reads[0].slot, reads[0].configuration);
             let kind = Kind::Reads {
                 reads,
                 avoids_transactions: self.avoids_transactions,
             };
-            let operation = dispatch.operation(number, first, kind);
-            let reply = is_own.then(|| coordinator.transport.execute_own(&operation, now));
+            let operation = dispatch.operation(number, slot, configuration, kind);
+            let reply = is_own.then(|| context.transport.execute_own(&operation, now));
             match reply.flatten() {
                 Some(reply) => {
-                    let reply = coordinator.in_flight.check_drift(reply, || now.wall_millis);
+                    let reply = context.in_flight.check_drift(reply, || now.wall_millis);
                     batch.record_reply(number, reply);
                 }
                 None => dispatch.add(owner, true, operation),
@@ -104,5 +104,5 @@ fn single(
         lease: None,
         wants_receipts: false,
     };
-    dispatch.operation(number, (read.slot, read.configuration), kind)
+    dispatch.operation(number, read.slot, read.configuration, kind)
 }

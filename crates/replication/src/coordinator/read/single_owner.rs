@@ -3,10 +3,10 @@
 use crate::{
     clock::Now,
     coordinator::{
-        Coordinator,
         context::recorder::Recorder,
         exchange::pending::Token,
         quorum::QuorumRule,
+        read::ReadCoordinator,
         request::{CommandResult, RequestOptions},
     },
     key::{Key, Slot},
@@ -22,7 +22,7 @@ pub(in crate::coordinator) struct SingleOwnerSlot {
     now: Now,
 }
 
-impl Coordinator {
+impl ReadCoordinator {
     /// Reads a key. Returns `None` if the read needs the general path.
     pub(in crate::coordinator) fn read_at(
         &self,
@@ -37,7 +37,7 @@ impl Coordinator {
                 vote,
             } if is_complete(vote) => {
                 let version = Some(record.version);
-                let hit = self.hit(record, local.now.wall_millis);
+                let hit = self.context.hit(record, local.now.wall_millis);
                 Some(CommandResult {
                     found: hit.is_some(),
                     hit,
@@ -72,7 +72,7 @@ impl Coordinator {
         if recorder.is_on() {
             return None;
         }
-        self.single_owner_slot_at(key, || self.clock.now())
+        self.single_owner_slot_at(key, || self.context.clock.now())
     }
 
     /// The slot of a key that only this node owns. Returns `None` if the key has other owners or a fence, and then
@@ -82,8 +82,12 @@ impl Coordinator {
         key: &Key,
         now: impl FnOnce() -> Now,
     ) -> Option<SingleOwnerSlot> {
-        let (slot, configuration) = self.map.snapshot.of_single_owner(key, self.own)?;
-        (!self.fences.has(key)).then(|| SingleOwnerSlot {
+        let (slot, configuration) = self
+            .context
+            .map
+            .snapshot
+            .of_single_owner(key, self.context.own)?;
+        (!self.context.fences.has(key)).then(|| SingleOwnerSlot {
             slot,
             configuration,
             now: now(),
@@ -116,8 +120,11 @@ impl Coordinator {
             trace: None,
             kind,
         };
-        let reply = self.transport.execute_own(&operation, local.now)?;
-        let reply = self.in_flight.check_drift(reply, || local.now.wall_millis);
+        let reply = self.context.transport.execute_own(&operation, local.now)?;
+        let reply = self
+            .context
+            .in_flight
+            .check_drift(reply, || local.now.wall_millis);
         Some(reply.into_read())
     }
 }

@@ -14,9 +14,10 @@ use crate::{
     backlog::MissedWrite,
     clock::Monotonic,
     coordinator::{
-        Coordinator, Detail, RequestOptions,
-        context::{SETTLE_TIMEOUT, recorder::Recorder},
+        Detail, RequestOptions,
+        context::{CoordinatorContext, SETTLE_TIMEOUT, recorder::Recorder},
         read::ReadPlan,
+        single_owner::FastPath,
     },
     key::{Key, Slot},
     operation::Projection,
@@ -34,7 +35,7 @@ const TICK: Duration = Duration::from_millis(100);
 const CONCURRENT_READS: usize = 64;
 
 /// The slots that this node may read locally.
-pub(in crate::coordinator) struct Readable {
+pub(super) struct Readable {
     slots: SlotSet,
     /// The configurations from which `slots` was computed.
     snapshot: Arc<SlotSnapshot>,
@@ -53,18 +54,18 @@ pub(super) struct LocalReads {
 
 impl LocalReads {
     #[inline]
-    pub(in crate::coordinator) fn permits(&self, coordinator: &Coordinator, key: &Key) -> bool {
-        self.has_all || self.permits_key(coordinator, key)
+    pub(super) fn permits(&self, context: &CoordinatorContext, key: &Key) -> bool {
+        self.has_all || self.permits_key(context, key)
     }
 
-    fn permits_key(&self, coordinator: &Coordinator, key: &Key) -> bool {
+    fn permits_key(&self, context: &CoordinatorContext, key: &Key) -> bool {
         let Readable {
             slots,
             snapshot,
             epoch,
             ..
         } = &*self.readable;
-        let (slot, backlog) = (snapshot.slot(key), &coordinator.map.backlog);
+        let (slot, backlog) = (snapshot.slot(key), &context.map.backlog);
         let is_unchanged = |present: &Arc<SlotSnapshot>| {
             let earlier = snapshot.identified_configuration(slot);
             earlier
@@ -73,7 +74,7 @@ impl LocalReads {
         };
         slots.contains(slot)
             && self.changed.as_ref().is_none_or(is_unchanged)
-            && !coordinator.fences.has(key)
+            && !context.fences.has(key)
             // At its limit, the backlog begins an epoch and then forgets its keys.
             && !backlog.may_have(key)
             && backlog.epoch() == *epoch
@@ -93,7 +94,7 @@ struct Quorums {
 }
 
 impl Quorums {
-    fn follow(&mut self, snapshot: Arc<SlotSnapshot>, coordinator: &Coordinator) {
+    fn follow(&mut self, snapshot: Arc<SlotSnapshot>, context: &CoordinatorContext) {
         if Arc::ptr_eq(&self.snapshot, &snapshot) {
             return;
         }
@@ -105,7 +106,7 @@ impl Quorums {
                 let peers = configuration
                     .owners()
                     .iter()
-                    .filter(|it| it.node_id != coordinator.own);
+                    .filter(|it| it.node_id != context.own);
                 self.slots
                     .entry(peers.copied().collect())
                     .or_default()
@@ -121,30 +122,30 @@ impl Quorums {
     }
 }
 
-impl Coordinator {
+impl FastPath {
     /// Starts the task that permits local reads, unless it runs already.
-    pub fn begin_local_reads(&self) {
+    pub(in crate::coordinator) fn begin_local_reads(&self) {
         if let Some(this) = self
             .weak_self
             .upgrade()
-            .filter(|_| self.map.backlog.begin())
+            .filter(|_| self.context.map.backlog.begin())
         {
             let task = async move {
                 join(this.publish_readable(), this.clear_backlog()).await;
             };
-            self.workers.spawn("local reads", Box::pin(task));
+            self.context.workers.spawn("local reads", Box::pin(task));
         }
     }
 
     /// `None` if no slot is readable. Call this while changes of owners are blocked.
     pub(super) fn local_reads(&self, now: Monotonic) -> Option<LocalReads> {
-        let backlog = &self.map.backlog;
-        let is_clear = backlog.count() == 0 && self.fences.len() == 0;
+        let backlog = &self.context.map.backlog;
+        let is_clear = backlog.count() == 0 && self.context.fences.len() == 0;
         let readable = self.readable.load_full();
         let readable = readable.filter(|it| now < it.until && it.epoch == backlog.epoch())?;
-        let changed =
-            Some(self.map.snapshot.load()).filter(|it| !Arc::ptr_eq(it, &readable.snapshot));
-        let has_all_slots = readable.slots.len() == usize::from(self.map.partitioner.slots);
+        let changed = Some(self.context.map.snapshot.load())
+            .filter(|it| !Arc::ptr_eq(it, &readable.snapshot));
+        let has_all_slots = readable.slots.len() == usize::from(self.context.map.partitioner.slots);
         Some(LocalReads {
             has_all: has_all_slots && is_clear && changed.is_none(),
             readable,
@@ -155,26 +156,27 @@ impl Coordinator {
     async fn publish_readable(&self) {
         let (mut quorums, mut until) = (Quorums::default(), Monotonic::MAX);
         loop {
-            let now = self.clock.monotonic();
+            let now = self.context.clock.monotonic();
             // This node was paused.
             if now >= until {
-                self.map.backlog.begin_epoch();
+                self.context.map.backlog.begin_epoch();
             }
-            quorums.follow(self.map.snapshot.load(), self);
+            quorums.follow(self.context.map.snapshot.load(), &self.context);
             let readable = self.find_readable(&mut quorums, now);
             until = now + CONTACT_LIFE;
             let slots = readable.as_ref().map_or(0, |it| it.slots.len());
-            self.metrics.local_read_slots.set(slots as i64);
+            self.context.metrics.local_read_slots.set(slots as i64);
             self.readable.store(readable.map(Arc::new));
-            self.clock.tick(TICK).await;
+            self.context.clock.tick(TICK).await;
         }
     }
 
     fn find_readable(&self, quorums: &mut Quorums, now: Monotonic) -> Option<Readable> {
-        let backlog = &self.map.backlog;
+        let backlog = &self.context.map.backlog;
         let partners = BTreeSet::from_iter(quorums.slots.keys().flatten().copied());
         let asked = partners.into_iter().filter_map(|peer| {
             let asked_at = self
+                .context
                 .transport
                 .contact(peer.node_id, now, QUIET_MAX)
                 .asked_at?;
@@ -185,7 +187,10 @@ impl Coordinator {
         let have_quorum = |quorums: &Quorums, counts: &dyn Fn(RingMember) -> bool| {
             Vec::from_iter(quorums.slots.keys().map(|peers| {
                 let owners = u8::try_from(peers.len() + 1).unwrap_or(u8::MAX);
-                let needed = self.policy.quorum_of(owners, self.policy.read_quorum);
+                let needed = self
+                    .context
+                    .policy
+                    .quorum_of(owners, self.context.policy.read_quorum);
                 peers.iter().filter(|it| counts(**it)).count() + 1 >= needed.into()
             }))
         };
@@ -215,8 +220,13 @@ impl Coordinator {
         if quorums.readable.0 != groups {
             quorums.readable = (groups.clone(), quorums.union_of(&groups));
         }
-        let members = Vec::from_iter(self.view.borrow().present().map(|it| it.node_id));
-        let has_hints = |peer| self.transport.contact(peer, now, Duration::MAX).has_hints;
+        let members = Vec::from_iter(self.context.view.borrow().present().map(|it| it.node_id));
+        let has_hints = |peer| {
+            self.context
+                .transport
+                .contact(peer, now, Duration::MAX)
+                .has_hints
+        };
         let oldest = compared.iter().map(|it| asked[it]).min().unwrap_or(now);
         (!members.into_iter().any(has_hints)).then(|| Readable {
             slots: quorums.readable.1.clone(),
@@ -228,15 +238,16 @@ impl Coordinator {
 
     /// Removes the keys from the backlog whose own copies have caught up.
     async fn clear_backlog(&self) {
-        let backlog = &self.map.backlog;
+        let backlog = &self.context.map.backlog;
         loop {
-            self.clock.tick(TICK).await;
-            self.metrics
+            self.context.clock.tick(TICK).await;
+            self.context
+                .metrics
                 .local_read_backlog_keys
                 .set(backlog.count() as i64);
             let mut behind = backlog.missed_writes();
             behind.retain(|(key, missed)| {
-                let has_caught_up = self.has_version(key, missed.version);
+                let has_caught_up = self.context.has_version(key, missed.version);
                 if has_caught_up {
                     backlog.remove(key, *missed);
                 }
@@ -245,7 +256,7 @@ impl Coordinator {
             for some in behind.chunks(CONCURRENT_READS) {
                 let reads = join_all(some.iter().map(|(key, missed)| self.catch_up(key, *missed)));
                 if !reads.await.contains(&true) {
-                    self.clock.sleep(CONTACT_LIFE).await;
+                    self.context.clock.sleep(CONTACT_LIFE).await;
                     break;
                 }
             }
@@ -254,21 +265,29 @@ impl Coordinator {
 
     /// Reads a key from a quorum, which writes a newer record back to this node. Returns whether the key has left the backlog.
     async fn catch_up(&self, key: &Key, missed: MissedWrite) -> bool {
-        let now = self.clock.monotonic();
+        let now = self.context.clock.monotonic();
         let options = RequestOptions {
             detail: Detail::WithoutAccess,
             ..RequestOptions::quorum(now, now + SETTLE_TIMEOUT)
         };
-        let (plan, recorder) = (ReadPlan::of(Projection::Version), Recorder::off(self));
-        let Ok(read) = self.read(key, plan, options, &recorder).await else {
+        let (plan, recorder) = (
+            ReadPlan::of(Projection::Version),
+            Recorder::off(&self.context),
+        );
+        let Ok(read) = self.reads.read(key, plan, options, &recorder).await else {
             return false;
         };
-        let is_absent = || matches!(self.store.peek(key, self.now_millis()), Lookup::Miss(_));
-        let has_caught_up = self.owner_rank(key).is_none()
-            || self.has_version(key, read.version)
+        let is_absent = || {
+            matches!(
+                self.context.store.peek(key, self.context.now_millis()),
+                Lookup::Miss(_)
+            )
+        };
+        let has_caught_up = self.context.owner_rank(key).is_none()
+            || self.context.has_version(key, read.version)
             || !read.found && is_absent();
         if has_caught_up {
-            self.map.backlog.remove(key, missed);
+            self.context.map.backlog.remove(key, missed);
         }
         has_caught_up
     }

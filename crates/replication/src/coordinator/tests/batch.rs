@@ -313,7 +313,7 @@ async fn a_version_that_is_too_far_ahead_affects_only_its_key() {
         Vec::from_iter(found),
         [Some(true), Some(true), None, Some(true), Some(false)]
     );
-    assert_eq!(world.coordinator.metrics.hlc_rejected.get(), 2);
+    assert_eq!(world.coordinator.context.metrics.hlc_rejected.get(), 2);
 }
 
 #[tokio::test]
@@ -323,6 +323,7 @@ async fn a_batch_hedges_only_the_reads_that_are_late() {
     let hedges = || {
         world
             .coordinator
+            .context
             .metrics
             .hedges
             .get(HedgeOutcome::Sent)
@@ -363,6 +364,7 @@ async fn a_read_that_needs_a_write_back_leaves_the_batch() {
     );
     let lookups = world
         .coordinator
+        .context
         .metrics
         .lookups
         .get(crate::telemetry::Lookup::Hit);

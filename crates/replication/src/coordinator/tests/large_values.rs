@@ -7,8 +7,11 @@ use crate::{coordinator::context::recorder::Recorder, staging::NotFetched, test_
 async fn a_transfer_continues_at_another_owner_if_its_source_fails_after_the_deadline() {
     let world = TestCluster::new();
     let (coordinator, key, value) = (&world.coordinator, key(), record(Duration::ZERO));
-    let (staging, recorder) = (&coordinator.staging, Recorder::off(coordinator));
-    let placement = coordinator.placement(&key).expect("a ring");
+    let (staging, recorder) = (
+        &coordinator.context.staging,
+        Recorder::off(&coordinator.context),
+    );
+    let placement = coordinator.context.placement(&key).expect("a ring");
     let mut owners = placement.configuration.owners().iter();
     let holder = owners
         .position(|it| it.node_id == NODES[1])
@@ -28,7 +31,7 @@ async fn a_transfer_continues_at_another_owner_if_its_source_fails_after_the_dea
     };
     let fetched = tokio::select! {
         biased;
-        fetched = coordinator.fetch_offered(attempt, holder as u8, value.version) => fetched,
+        fetched = coordinator.reads.fetch_offered(attempt, holder as u8, value.version) => fetched,
         never = fetches => never,
     };
     assert_eq!(fetched.map(|it| it.version), Some(value.version));

@@ -46,8 +46,8 @@ impl TestCluster {
             needs_accept: true,
             ..UpdateRequest::default()
         }];
-        self.coordinator.version_above(id);
-        self.run(self.coordinator.execute_requests(
+        self.coordinator.context.version_above(id);
+        self.run(self.coordinator.updates.execute_requests(
             &key(),
             &mut requests,
             Tries::UntilDeadline,
@@ -218,7 +218,7 @@ async fn a_failed_update_does_not_overtake_a_later_set_at_the_only_owner() {
     let world = TestCluster::unreplicated();
     world.set_behaviour(1, Behaviour::CrashesAfterForward);
     let (id, pending) = (
-        world.coordinator.next_version(),
+        world.coordinator.context.next_version(),
         Change::Set(text("pending")),
     );
     let update = Command::Update {

@@ -108,7 +108,7 @@ async fn updates_do_not_wait_for_a_new_snapshot() {
         detail: Detail::ResultOnly,
         ..world.options(60_000)
     };
-    let snapshot = &world.coordinator.map.snapshot;
+    let snapshot = &world.coordinator.context.map.snapshot;
     std::thread::scope(|scope| {
         let owner = world.coordinator.single_owner(&key(), options);
         let owner = owner.expect("the only owner");

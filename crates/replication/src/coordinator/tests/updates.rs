@@ -42,11 +42,11 @@ impl TestCluster {
         };
         let mut requests = [UpdateRequest {
             updates: vec![self.options(5_000).queued(update)],
-            id: Some(self.coordinator.next_version()),
+            id: Some(self.coordinator.context.next_version()),
             is_proposed: true,
             ..UpdateRequest::default()
         }];
-        self.run(self.coordinator.execute_requests(
+        self.run(self.coordinator.updates.execute_requests(
             &key(),
             &mut requests,
             Tries::UntilDeadline,
@@ -280,10 +280,10 @@ async fn forward(behaviour: Behaviour, timeout_millis: u64) -> Result<CommandRes
     let world = TestCluster::new();
     (1..3).for_each(|node| world.set_behaviour(node, behaviour));
     let mut keys = (0..).map(|number| crate::test_nodes::key(&format!("key-{number}")));
-    let key = keys.find(|it| world.coordinator.executor_of(it, &[]).is_some());
+    let key = keys.find(|it| world.coordinator.context.executor_of(it, &[]).is_some());
     let key = key.expect("a peer is the first owner of some key");
     world.clock.sleep(Duration::from_millis(1)).await;
-    world.coordinator.note_contended(&key);
+    world.coordinator.updates.note_contended(&key);
     let options = world.options(timeout_millis);
     let request = Request {
         key,

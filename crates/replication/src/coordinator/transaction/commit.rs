@@ -31,22 +31,22 @@ impl DistributedTransaction<'_> {
     /// # Errors
     /// [`Setback`]
     pub async fn commit(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
-        let (coordinator, began) = (self.coordinator, self.coordinator.clock.monotonic());
+        let (coordinator, began) = (self.coordinator, self.coordinator.context.clock.monotonic());
         let op = match keys.iter().any(|it| it.change.is_some()) {
             true => Op::Update,
             false => Op::Get,
         };
         let changed = keys
             .iter()
-            .filter(|it| coordinator.map.backlog.is_kept() && it.change.is_some());
+            .filter(|it| coordinator.context.map.backlog.is_kept() && it.change.is_some());
         let changed = Vec::from_iter(changed.map(|it| it.key.clone()));
         let result = self.commit_keys(keys).await;
         match &result {
             Ok(()) => {
                 self.note_written(changed);
-                coordinator.count_ended(op, Ok(false), began);
+                coordinator.context.count_ended(op, Ok(false), began);
             }
-            Err(Setback::Failed(error)) => coordinator.count_ended(op, Err(error), began),
+            Err(Setback::Failed(error)) => coordinator.context.count_ended(op, Err(error), began),
             Err(Setback::Leased | Setback::Conflict) => {}
         }
         result
@@ -57,6 +57,7 @@ impl DistributedTransaction<'_> {
         let first = keys.first().ok_or(NotCommitted::NeedsRounds)?;
         let owner = self
             .coordinator
+            .fast_path
             .single_owner(&first.key, self.round_options());
         let after =
             (owner.ok_or(NotCommitted::NeedsRounds)?).commit(keys, Some(self.lease.holder.id))?;
@@ -78,6 +79,7 @@ impl DistributedTransaction<'_> {
             );
             changed.iter().for_each(|key| {
                 self.coordinator
+                    .context
                     .note_written(key, versions.get(key).copied())
             });
         }
@@ -87,6 +89,7 @@ impl DistributedTransaction<'_> {
         for changed in keys.iter().filter(|it| it.change.is_some()) {
             let checked = self
                 .coordinator
+                .context
                 .check_logs(&changed.key, self.round_options());
             checked.map_err(|error| Setback::Failed(error.into()))?;
         }
@@ -167,7 +170,7 @@ impl DistributedTransaction<'_> {
     fn release_at_end(&self, key: &Key) {
         self.lease_of(Round::Release)
             .into_iter()
-            .for_each(|it| self.coordinator.release(key, it));
+            .for_each(|it| self.coordinator.updates.release(key, it));
     }
 
     pub(super) async fn claim_decision_record(
@@ -353,7 +356,7 @@ impl DistributedTransaction<'_> {
             && promise.outline().is_some()
             && promise.is_on_quorum
             && changed.change.as_ref().is_some_and(is_small)
-            && !self.coordinator.is_owner(&promise.placement)
+            && !self.coordinator.context.is_owner(&promise.placement)
     }
 
     async fn store_intent(&self, changed: &mut Changed, id: TransactionId) -> Result<(), Setback> {

@@ -18,10 +18,10 @@ use crate::{
     clock::Monotonic,
     collections::flatten,
     coordinator::{
-        Coordinator,
         context::recorder::Recorder,
         read::ReadPlan,
         request::{PROMPT_RECORD, RequestError, RequestOptions},
+        transaction::TransactionCoordinator,
     },
     intent::{Decision, Outcome, TransactionId},
     key::{Database, Key, Slot},
@@ -79,7 +79,7 @@ struct IdleRecord {
 type IdleRecords = Arc<Mutex<BTreeMap<Location, Vec<IdleRecord>>>>;
 
 /// The decision records of this process, or its reply records.
-pub(in crate::coordinator) struct DecisionRecords {
+pub(super) struct DecisionRecords {
     idle: IdleRecords,
     permits: Arc<Semaphore>,
     /// A new record expires after this time. It is reused during the first half of it.
@@ -87,7 +87,7 @@ pub(in crate::coordinator) struct DecisionRecords {
 }
 
 impl DecisionRecords {
-    pub(in crate::coordinator) fn of_decisions() -> Self {
+    pub(super) fn of_decisions() -> Self {
         Self::with_life(RECORD_LIFE)
     }
 
@@ -121,7 +121,7 @@ pub(super) struct Claim {
     idle: IdleRecords,
     location: Location,
     root: Option<u64>,
-    pub(in crate::coordinator) id: TransactionId,
+    pub(super) id: TransactionId,
     is_missing: AtomicBool,
     _permit: Option<OwnedSemaphorePermit>,
 }
@@ -143,7 +143,7 @@ impl Claim {
     }
 }
 
-impl Coordinator {
+impl TransactionCoordinator {
     /// The locations for the decision record of a transaction that changes these keys: the owners of one of them.
     ///
     /// A client's key comes before a reply record. A key that this node does not own comes before one that it owns, so that
@@ -152,7 +152,7 @@ impl Coordinator {
         &self,
         changed: impl Iterator<Item = &'k Key>,
     ) -> SmallVec<[Location; CANDIDATES_MAX]> {
-        let snapshot = self.map.snapshot.load();
+        let snapshot = self.context.map.snapshot.load();
         let (mut best, mut locations) = ((true, true), SmallVec::new());
         for key in changed {
             let slot = snapshot.slot(key);
@@ -172,8 +172,11 @@ impl Coordinator {
     }
 
     fn owns(&self, snapshot: &SlotSnapshot, slot: Slot) -> bool {
-        (snapshot.configuration(slot))
-            .is_some_and(|it| it.owners().iter().any(|owner| owner.node_id == self.own))
+        (snapshot.configuration(slot)).is_some_and(|it| {
+            it.owners()
+                .iter()
+                .any(|owner| owner.node_id == self.context.own)
+        })
     }
 
     /// Takes an idle record in one of the locations, or creates one.
@@ -202,7 +205,7 @@ impl Coordinator {
 
     /// Takes a record that still exists. Moves records whose owners have changed to their present location.
     fn take_idle(&self, records: &DecisionRecords, location: Location) -> Option<IdleRecord> {
-        let (snapshot, now_millis) = (self.map.snapshot.load(), self.now_millis());
+        let (snapshot, now_millis) = (self.context.map.snapshot.load(), self.context.now_millis());
         loop {
             let record = records.pop(location)?;
             let key = record.id.decision_key();
@@ -210,7 +213,7 @@ impl Coordinator {
             let may_be_missing = !records.is_recent(&record, now_millis)
                 || snapshot.root(slot) != record.root
                 || snapshot.is_full(slot)
-                    && matches!(self.store.peek(&key, now_millis), Lookup::Miss(_));
+                    && matches!(self.context.store.peek(&key, now_millis), Lookup::Miss(_));
             match location.updated(&snapshot, slot) {
                 _ if may_be_missing => {}
                 present if present == location => return Some(record),
@@ -225,9 +228,9 @@ impl Coordinator {
         locations: &[Location],
         timeout: Duration,
     ) -> Result<(Location, IdleRecord), UpdateError> {
-        records.prune(self.now_millis());
-        let snapshot = self.map.snapshot.load();
-        let new = || TransactionId::of_new_record(self.next_version());
+        records.prune(self.context.now_millis());
+        let snapshot = self.context.map.snapshot.load();
+        let new = || TransactionId::of_new_record(self.context.next_version());
         let located = |id: TransactionId| {
             let slot = snapshot.slot(&id.decision_key());
             let is_in = |location: &&Location| match location {
@@ -240,7 +243,7 @@ impl Coordinator {
             .take(NAMES_PER_SLOT * snapshot.slots().count())
             .find_map(located)
             .unwrap_or_else(|| (*locations.first().unwrap_or(&Location::Own), new()));
-        let (key, now) = (id.decision_key(), self.clock.monotonic());
+        let (key, now) = (id.decision_key(), self.context.clock.monotonic());
         let root = snapshot.root(snapshot.slot(&key));
         let update = Update {
             expiry: Expiry::Replace(Some(records.life)),
@@ -248,7 +251,7 @@ impl Coordinator {
         };
         self.repeat_update(&key, update, RequestOptions::quorum(now, now + timeout))
             .await?;
-        self.metrics.decision_records_created.inc();
+        self.context.metrics.decision_records_created.inc();
         Ok((location, IdleRecord { id, root }))
     }
 
@@ -261,6 +264,7 @@ impl Coordinator {
     ) -> Result<UpdateOutcome, UpdateError> {
         loop {
             match self
+                .updates
                 .update_directly(key, update.clone(), options, None, None)
                 .await
             {
@@ -270,10 +274,10 @@ impl Coordinator {
                 ) => {}
                 result => return result,
             }
-            if self.clock.monotonic() >= options.deadline {
+            if self.context.clock.monotonic() >= options.deadline {
                 return Err(UpdateError::NotApplied(NotUpdated::Late));
             }
-            self.clock.sleep(RETRY_PAUSE).await;
+            self.context.clock.sleep(RETRY_PAUSE).await;
         }
     }
 
@@ -284,11 +288,13 @@ impl Coordinator {
         is_committed: bool,
         deadline: Monotonic,
     ) -> Result<Outcome, RequestError> {
-        let (key, recorder) = (id.decision_key(), Recorder::off(self));
-        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let (key, recorder) = (id.decision_key(), Recorder::off(&self.context));
+        let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
         loop {
             let attempt = async {
-                let read = self.read(&key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
+                let read = self
+                    .reads
+                    .read(&key, ReadPlan::of(PROMPT_RECORD), options, &recorder);
                 let stored = Box::pin(read).await?.hit.map(|hit| hit.value);
                 let outcome =
                     Decision::outcome_of(stored.as_ref().and_then(Decision::decode), id.number);
@@ -297,6 +303,7 @@ impl Coordinator {
                 };
                 let update = store_decision(Condition::Value(flatten(stored)), id, is_committed);
                 let is_stored = self
+                    .updates
                     .queue_update(&key, options.queued(update), None)
                     .await?
                     .unmet
@@ -309,10 +316,10 @@ impl Coordinator {
             match attempt.await {
                 Ok(Some(outcome)) => return Ok(outcome),
                 Ok(None) => {}
-                Err(error) if self.clock.monotonic() + RETRY_PAUSE >= deadline => {
+                Err(error) if self.context.clock.monotonic() + RETRY_PAUSE >= deadline => {
                     return Err(error);
                 }
-                Err(_) => self.clock.sleep(RETRY_PAUSE).await,
+                Err(_) => self.context.clock.sleep(RETRY_PAUSE).await,
             }
         }
     }

@@ -1,16 +1,14 @@
 //! Frees the keys of a transaction or an update after its coordinator has failed.
 //! `docs/internals/transactions.md` has the rules.
 
-use std::{pin::Pin, sync::Arc};
-
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, SETTLE_TIMEOUT},
         request::RequestOptions,
+        transaction::TransactionCoordinator,
         update::rounds::RoundsOutcome,
     },
     intent::{Intent, Outcome},
@@ -28,10 +26,7 @@ const INTENTS_MAX: usize = 8192;
 /// Number of keys with intents that this node settles concurrently.
 const CONCURRENT_INTENTS: usize = 64;
 
-type RoundsFuture<'a> =
-    Pin<Box<dyn Future<Output = Result<RoundsOutcome, UpdateError>> + Send + 'a>>;
-
-impl Coordinator {
+impl TransactionCoordinator {
     /// Resolves the intent that the prepare round of `attempt` has found. The owners have given their promises, so the
     /// leases of its transaction have expired, and this aborts the transaction unless it is decided.
     ///
@@ -43,7 +38,7 @@ impl Coordinator {
         &'a self,
         attempt: RequestAttempt<'a>,
         record: &'a Record,
-    ) -> RoundsFuture<'a> {
+    ) -> BoxFuture<'a, Result<RoundsOutcome, UpdateError>> {
         Box::pin(async move {
             let (Some(intent), Some(ballot)) =
                 (record.value().and_then(Intent::of), attempt.ballot)
@@ -59,31 +54,31 @@ impl Coordinator {
             let is_unknown = outcome == Outcome::Lost && Database::is_decision(attempt.key.bytes());
             let content = intent.resolved(outcome).filter(|_| !is_unknown);
             let resolved = Record::of_content(*ballot, content);
-            let patch = self.patch(attempt, record, &resolved);
+            let patch = self.context.patch(attempt, record, &resolved);
             let attempt = RequestAttempt {
                 substitute: patch.as_ref(),
                 ..attempt
             };
-            if self.accept_round(attempt, &resolved).await.is_err() {
+            if self.updates.accept_round(attempt, &resolved).await.is_err() {
                 return Ok(RoundsOutcome::NotStored);
             }
-            self.metrics.intents_resolved.inc();
+            self.context.metrics.intents_resolved.inc();
             if outcome == Outcome::Lost {
-                self.metrics.transaction_outcomes_lost.inc();
+                self.context.metrics.transaction_outcomes_lost.inc();
             }
             Ok(RoundsOutcome::Resolved)
         })
     }
 
     /// Settles keys with old promises or intents, because their coordinators have probably failed, and completes fences.
-    /// Runs until the node stops.
-    pub async fn settle_abandoned_keys(self: Arc<Self>) {
+    pub(in crate::coordinator) async fn settle_abandoned_keys(&self) {
         loop {
-            self.clock.tick(SETTLE_INTERVAL).await;
+            self.context.clock.tick(SETTLE_INTERVAL).await;
 
-            let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+            let now_millis = self.context.now_millis();
             let old = now_millis.saturating_sub(ABANDONED_MILLIS);
-            let intents = self.in_full_slots(self.store.intents_older_than(old, INTENTS_MAX));
+            let intents =
+                self.in_full_slots(self.context.store.intents_older_than(old, INTENTS_MAX));
             for some in intents.chunks(CONCURRENT_INTENTS) {
                 // If no key can be settled, the transaction is still running, or owners are unreachable.
                 if !join_all(some.iter().map(|key| self.settle_in_background(key)))
@@ -93,10 +88,11 @@ impl Coordinator {
                     break;
                 }
             }
-            self.complete_fences().await;
-            for key in self.in_full_slots(self.store.promises_older_than(old, PROMISES_MAX)) {
+            self.updates.complete_fences().await;
+            for key in self.in_full_slots(self.context.store.promises_older_than(old, PROMISES_MAX))
+            {
                 if self.settle_in_background(&key).await {
-                    self.metrics.promises_settled.inc();
+                    self.context.metrics.promises_settled.inc();
                 }
             }
         }
@@ -104,15 +100,15 @@ impl Coordinator {
 
     /// The keys of which this node is a full owner. Other keys are left to their full owners.
     fn in_full_slots(&self, mut keys: Vec<Key>) -> Vec<Key> {
-        let slots = self.map.snapshot.load();
+        let slots = self.context.map.snapshot.load();
         keys.retain(|key| slots.is_full(slots.slot(key)));
         keys
     }
 
     /// Returns whether the key was settled.
     async fn settle_in_background(&self, key: &Key) -> bool {
-        let arrived = self.clock.monotonic();
+        let arrived = self.context.clock.monotonic();
         let options = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
-        self.settle(key, options).await.is_ok()
+        self.updates.settle(key, options).await.is_ok()
     }
 }

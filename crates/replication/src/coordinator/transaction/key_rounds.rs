@@ -37,7 +37,7 @@ pub(super) enum Round {
 
 /// What the owners have answered in a round.
 #[derive(Debug)]
-pub(in crate::coordinator) struct Answer {
+pub(super) struct Answer {
     /// The promised version. Only a prepare round has promises.
     pub(super) ballot: Version,
     pub(super) placement: Placement,
@@ -135,16 +135,17 @@ impl DistributedTransaction<'_> {
 
         for attempts in 1.. {
             let recorder = self.round_recorder();
-            let placement = coordinator.placement(key).map_err(not_sent)?;
-            let requirement = coordinator.prepare_requirement(&placement);
+            let placement = coordinator.context.placement(key).map_err(not_sent)?;
+            let requirement = coordinator.updates.prepare_requirement(&placement);
             (coordinator
+                .context
                 .check_reachable(&placement, requirement, options)
                 .await)
                 .map_err(not_sent)?;
             let is_prepare = matches!(round, Round::Lock | Round::Prepare | Round::PrepareDecision);
-            let ballot = is_prepare.then(|| match coordinator.has_receipts(&placement) {
-                true => coordinator.next_version().to_ballot(),
-                false => coordinator.next_version(),
+            let ballot = is_prepare.then(|| match coordinator.context.has_receipts(&placement) {
+                true => coordinator.context.next_version().to_ballot(),
+                false => coordinator.context.next_version(),
             });
             let ballot = ballot.map(|it| {
                 if round == Round::Lock {
@@ -159,12 +160,15 @@ impl DistributedTransaction<'_> {
                 ..RequestAttempt::new(&placement, key, options, &recorder)
             };
             match coordinator
+                .updates
                 .prepare_round(attempt, requirement, wanted)
                 .await?
             {
                 PrepareResult::Promised(answers, receipts) => {
                     let is_spread =
-                        !coordinator.must_write_back(&placement, answers.holders, options);
+                        !coordinator
+                            .reads
+                            .must_write_back(&placement, answers.holders, options);
                     return Ok(Answer {
                         ballot: ballot.unwrap_or_default(),
                         round,
@@ -179,26 +183,28 @@ impl DistributedTransaction<'_> {
                 PrepareResult::Leased => return Err(Setback::Leased),
                 // The clock is behind, or an update is in progress. The lease keeps further updates out.
                 PrepareResult::Refused(by) => {
-                    coordinator.raise_clock_above(by)?;
+                    coordinator.updates.raise_clock_above(by)?;
                     if attempts > 1 || !is_prepare {
-                        coordinator.clock.sleep(LEASE_PAUSE).await;
+                        coordinator.context.clock.sleep(LEASE_PAUSE).await;
                     }
                 }
                 PrepareResult::InDoubt if round == Round::Lease => self.settle(key).await?,
                 PrepareResult::InDoubt => return Err(Setback::Conflict),
                 PrepareResult::TombstonesFull => {
-                    if !Box::pin(coordinator.await_tombstone_room(options.deadline)).await {
+                    if !Box::pin(coordinator.context.await_tombstone_room(options.deadline)).await {
                         return Err(UpdateError::NotApplied(NotUpdated::TombstonesFull).into());
                     }
                 }
                 PrepareResult::Reconfigured => {
                     Box::pin(
-                        coordinator.await_reconfiguration(&placement, attempts, options, &recorder),
+                        coordinator
+                            .context
+                            .await_reconfiguration(&placement, attempts, options, &recorder),
                     )
                     .await;
                 }
             }
-            if coordinator.clock.monotonic() >= options.deadline {
+            if coordinator.context.clock.monotonic() >= options.deadline {
                 break;
             }
         }
@@ -216,7 +222,12 @@ impl DistributedTransaction<'_> {
             lease: lease.as_ref(),
             ..RequestAttempt::new(&answer.placement, key, self.round_options(), &recorder)
         };
-        let fetched = Box::pin(self.coordinator.record_of(attempt, answer.newest.clone())).await;
+        let fetched = Box::pin(
+            self.coordinator
+                .reads
+                .record_of(attempt, answer.newest.clone()),
+        )
+        .await;
         fetched
             .record
             .into_iter()
@@ -226,7 +237,7 @@ impl DistributedTransaction<'_> {
 
     /// Settles a key under the transaction's lease. This resolves its intent by the decision record, if it has one.
     pub(super) async fn settle(&self, key: &Key) -> Result<(), Setback> {
-        match Box::pin(self.coordinator.update_directly(
+        match Box::pin(self.coordinator.updates.update_directly(
             key,
             Update::KEEP,
             self.round_options(),
@@ -253,7 +264,7 @@ impl DistributedTransaction<'_> {
     ) -> Result<(), Setback> {
         let recorder = self.round_recorder();
         let attempt = RequestAttempt::new(&promise.placement, key, self.round_options(), &recorder);
-        let patch = base.and_then(|base| self.coordinator.patch(attempt, base, record));
+        let patch = base.and_then(|base| self.coordinator.context.patch(attempt, base, record));
         self.accept_as(key, promise, record, patch).await
     }
 
@@ -273,9 +284,13 @@ impl DistributedTransaction<'_> {
             receipts: promise.receipts.as_ref(),
             ..RequestAttempt::new(&promise.placement, key, options, &recorder)
         };
-        let requirement =
-            coordinator.requirement(&promise.placement, options, coordinator.policy.write_quorum);
+        let requirement = coordinator.context.requirement(
+            &promise.placement,
+            options,
+            coordinator.context.policy.write_quorum,
+        );
         let written = coordinator
+            .context
             .attempt_write(attempt, requirement, OnNewer::Abort, record)
             .await;
         let result = written.map_err(|unavailable| Setback::Failed(unavailable.into()))?;
@@ -304,12 +319,12 @@ impl DistributedTransaction<'_> {
         own: Option<(TransactionId, Outcome)>,
     ) -> Result<(Option<Version>, Option<Version>), Setback> {
         let RequestOptions { deadline, .. } = self.round_options();
-        let clock = &self.coordinator.clock;
+        let clock = &self.coordinator.context.clock;
         loop {
             match self.rewrite_once(key, own).await {
                 Err(Setback::Leased) if clock.monotonic() < deadline => {
                     // Without a third owner, two transactions can each have the lease at one owner.
-                    self.coordinator.release(key, self.claiming_lease());
+                    self.coordinator.updates.release(key, self.claiming_lease());
                     clock.sleep(LEASE_PAUSE).await;
                 }
                 Err(Setback::Conflict) if clock.monotonic() < deadline => {

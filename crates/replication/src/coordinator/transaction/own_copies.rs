@@ -8,8 +8,10 @@ use super::{
 };
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, CommandResult, Coordinator, Hit,
+        BATCH_KEYS_MAX, CommandResult, Hit,
+        context::CoordinatorContext,
         read::{ReadPlan, SettlePolicy},
+        transaction::TransactionCoordinator,
     },
     key::Key,
     operation::Projection,
@@ -18,7 +20,7 @@ use crate::{
 
 /// Reads this node's copies from any thread.
 #[derive(Clone)]
-pub struct OwnCopies(Arc<Coordinator>);
+pub struct OwnCopies(Arc<CoordinatorContext>);
 
 impl std::fmt::Debug for OwnCopies {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
@@ -39,21 +41,19 @@ impl OwnCopies {
     /// # Errors
     /// [`Setback::Leased`] if the key has an intent or a lock.
     pub fn read(&self, key: &Key, need: Need) -> Result<Option<KeyRead>, Setback> {
-        let (coordinator, now_millis) = (&self.0, self.0.now_millis());
+        let (context, now_millis) = (&self.0, self.0.now_millis());
         let copy = match self
             .has(key)
-            .then(|| coordinator.store.own_copy(key, now_millis))
+            .then(|| context.store.own_copy(key, now_millis))
         {
             Some(Ok(copy)) => copy,
             Some(Err(NotPromised::Leased)) => return Err(Setback::Leased),
             Some(Err(_)) | None => return Ok(None),
         };
         let has_value = copy.record.is_some();
-        coordinator
-            .hot_keys
-            .note(key, coordinator.clock.monotonic(), &*coordinator.clock);
+        context.note_request(key, context.clock.monotonic());
         if need != Need::Presence {
-            coordinator.count_lookup(&CommandResult {
+            context.count_lookup(&CommandResult {
                 found: has_value,
                 ..CommandResult::default()
             });
@@ -71,7 +71,7 @@ impl OwnCopies {
         let observed = Observed {
             version: copy.known.version(),
             has_value,
-            may_be_evicted: copy.may_be_evicted && !coordinator.is_single_owner(key),
+            may_be_evicted: copy.may_be_evicted && !context.is_single_owner(key),
             mark_millis: copy.mark_millis(),
             copy: Some(Box::new(copy)),
             ..Observed::default()
@@ -80,14 +80,11 @@ impl OwnCopies {
     }
 }
 
-impl Coordinator {
+impl TransactionCoordinator {
     /// `None` while this node stores no writes because of its log.
-    #[must_use]
-    pub fn own_copies(&self) -> Option<OwnCopies> {
-        self.weak_self
-            .upgrade()
-            .filter(|_| self.wal.check_writable().is_ok())
-            .map(OwnCopies)
+    pub(in crate::coordinator) fn own_copies(&self) -> Option<OwnCopies> {
+        let is_writable = self.context.wal.check_writable().is_ok();
+        is_writable.then(|| OwnCopies(Arc::clone(&self.context)))
     }
 }
 
@@ -127,6 +124,7 @@ impl DistributedTransaction<'_> {
         let keys = Vec::from_iter(batch.iter().map(|it| it.0.clone()));
         let results = self
             .coordinator
+            .reads
             .read_together(&keys, Projection::Version, self.round_options())
             .await;
         for ((key, read), result) in batch.iter().copied().zip(results) {

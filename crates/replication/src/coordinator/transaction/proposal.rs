@@ -50,12 +50,12 @@ impl DistributedTransaction<'_> {
         // An owner that rejects one intent for lack of room would keep the earlier ones.
         if count > PROMISED_KEYS_MAX
             || !self.leased.is_empty()
-            || !changed.is_empty() && coordinator.store.may_lack_room()
+            || !changed.is_empty() && coordinator.context.store.may_lack_room()
         {
             return None;
         }
         let (snapshot, mut placements) = (
-            coordinator.map.snapshot.load(),
+            coordinator.context.map.snapshot.load(),
             Vec::<Placement>::with_capacity(count),
         );
         for (key, observed) in keys {
@@ -70,7 +70,9 @@ impl DistributedTransaction<'_> {
             let first = placements
                 .first()
                 .map_or(owners, |it| it.configuration.owners());
-            if !coordinator.may_propose_updates(&snapshot, &placement)
+            if !coordinator
+                .updates
+                .may_propose_updates(&snapshot, &placement)
                 || first.len() != owners.len()
                 || !owners.iter().all(|it| first.contains(it))
             {
@@ -80,7 +82,8 @@ impl DistributedTransaction<'_> {
         }
         let first = placements.first()?;
         coordinator
-            .check_reachable_now(first, coordinator.prepare_requirement(first))
+            .context
+            .check_reachable_now(first, coordinator.updates.prepare_requirement(first))
             .ok()
             .map(|()| placements)
     }
@@ -153,7 +156,12 @@ impl DistributedTransaction<'_> {
         placements: &[Placement],
         id: Option<TransactionId>,
     ) -> Option<(Arc<TransactionProposal>, Vec<Record>)> {
-        let ballot = self.coordinator.next_version().to_ballot().predecessor();
+        let ballot = self
+            .coordinator
+            .context
+            .next_version()
+            .to_ballot()
+            .predecessor();
         let (mut keys, mut intents) = (
             Vec::with_capacity(placements.len()),
             Vec::with_capacity(changed.len()),
@@ -211,9 +219,17 @@ impl DistributedTransaction<'_> {
         };
         let substitute = copy.record.as_ref().and_then(|base| {
             self.coordinator
-                .substitute_for((&changed.key, placement), base, &record)
+                .context
+                .substitute_for(&changed.key, placement, base, &record)
         });
-        if substitute.is_none() && self.coordinator.staging.large_tree(&record).is_some() {
+        if substitute.is_none()
+            && self
+                .coordinator
+                .context
+                .staging
+                .large_tree(&record)
+                .is_some()
+        {
             return None;
         }
         Some((
@@ -233,14 +249,15 @@ impl DistributedTransaction<'_> {
         keys: impl Iterator<Item = &'k ProposedKey> + Clone,
     ) -> Result<(), Setback> {
         let coordinator = self.coordinator;
-        let _changes_blocked = coordinator.map.snapshot.block_changes();
+        let _changes_blocked = coordinator.context.map.snapshot.block_changes();
         self.check_full(proposal)?;
         coordinator
+            .context
             .store
             .compare_and_lock(
                 keys.map(ProposedKey::compared),
                 proposal.holder,
-                coordinator.now_millis(),
+                coordinator.context.now_millis(),
             )
             .map_err(|reason| match reason {
                 NotPromised::Leased => Setback::Leased,
@@ -252,7 +269,7 @@ impl DistributedTransaction<'_> {
 
     /// Checks that this node is a full owner in the configurations of the proposal. The caller blocks their changes.
     fn check_full(&self, proposal: &TransactionProposal) -> Result<(), Setback> {
-        let slots = &self.coordinator.map.snapshot;
+        let slots = &self.coordinator.context.map.snapshot;
         let snapshot = slots.load();
         let is_full = |it: &ProposedKey| {
             slots
@@ -274,8 +291,8 @@ impl DistributedTransaction<'_> {
             self.compare_own(proposal, proposal.keys[intents.len()..].iter())?;
         }
         let (_changes_blocked, now_millis) = (
-            coordinator.map.snapshot.block_changes(),
-            coordinator.now_millis(),
+            coordinator.context.map.snapshot.block_changes(),
+            coordinator.context.now_millis(),
         );
         self.check_full(proposal)?;
         let is_stored = |(proposed, intent): (&ProposedKey, &Record)| {
@@ -285,6 +302,7 @@ impl DistributedTransaction<'_> {
             );
             matches!(
                 coordinator
+                    .context
                     .store
                     .receive(&proposed.key, intent, sender, now_millis),
                 Applied::Stored { .. }
@@ -304,7 +322,10 @@ impl DistributedTransaction<'_> {
         if may_be_stored {
             return self.release_leases();
         }
-        let (store, now_millis) = (&self.coordinator.store, self.coordinator.now_millis());
+        let (store, now_millis) = (
+            &self.coordinator.context.store,
+            self.coordinator.context.now_millis(),
+        );
         for (key, change) in proposal
             .keys
             .iter()
@@ -328,10 +349,11 @@ impl DistributedTransaction<'_> {
             self.round_recorder(),
         );
         let attempt = RequestAttempt::new(placement, &proposal.keys[0].key, options, &recorder);
-        let requirement = coordinator.prepare_requirement(placement);
-        let begun = coordinator.begin_write_exchange(
+        let requirement = coordinator.updates.prepare_requirement(placement);
+        let begun = coordinator.context.begin_write_exchange(
             attempt,
-            (requirement, OnNewer::Propose),
+            requirement,
+            OnNewer::Propose,
             &Record::ghost(self.id()),
             Hinting::Disabled,
         );
@@ -341,7 +363,7 @@ impl DistributedTransaction<'_> {
         })?;
         let peers = (0u8..)
             .zip(placement.configuration.owners())
-            .filter(|it| it.1.node_id != coordinator.own);
+            .filter(|it| it.1.node_id != coordinator.context.own);
         for (position, peer) in peers {
             let operation = Operation {
                 token: handle.token(position),
@@ -352,6 +374,7 @@ impl DistributedTransaction<'_> {
                 kind: Kind::Transaction(Arc::clone(proposal)),
             };
             if coordinator
+                .context
                 .transport
                 .submit(peer.node_id, operation, now, awaited.contains(position))
                 .is_err()
@@ -370,13 +393,13 @@ impl DistributedTransaction<'_> {
             Some((_, true)) => Setback::Leased,
             Some((outcome, false)) => {
                 if let WriteOutcome::Superseded { by } = outcome {
-                    coordinator.version_above(by);
+                    coordinator.context.version_above(by);
                 }
                 Setback::Conflict
             }
             None => UpdateError::NotApplied(NotUpdated::Late).into(),
         };
-        coordinator.metrics.proposals_refused.inc();
+        coordinator.context.metrics.proposals_refused.inc();
         Err(Refusal {
             setback,
             may_be_stored: result.is_none_or(|it| it.may_be_applied),

@@ -10,10 +10,11 @@ use super::{
 use crate::{
     clock::Monotonic,
     coordinator::{
-        BATCH_KEYS_MAX, CommandResult, Coordinator, RequestError, RequestOptions,
+        BATCH_KEYS_MAX, CommandResult, RequestError, RequestOptions,
         context::recorder::Recorder,
         read::{ReadPlan, SettlePolicy, UNSETTLED},
         request::PROMPT_RECORD,
+        transaction::TransactionCoordinator,
     },
     key::Key,
     operation::Projection,
@@ -24,18 +25,18 @@ use crate::{
 /// What the read of a value counts towards the bytes of a wave.
 const READ_BYTES: usize = FLAT_BYTES_MAX / 16;
 
-impl Coordinator {
+impl TransactionCoordinator {
     /// Whether keys still have the newest versions and the presence of values that quorum reads have found.
-    pub async fn are_unchanged(
+    pub(in crate::coordinator) async fn are_unchanged(
         &self,
         keys: &[Key],
         states: &[(Option<Version>, bool)],
         deadline: Monotonic,
     ) -> bool {
-        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
         let batches = keys
             .chunks(BATCH_KEYS_MAX)
-            .map(|it| self.read_together(it, Projection::Version, options));
+            .map(|it| self.reads.read_together(it, Projection::Version, options));
         let results = join_all(batches).await.into_iter().flatten();
         let mut singles = Vec::new();
         for ((key, state), result) in keys.iter().zip(states).zip(results) {
@@ -58,7 +59,10 @@ impl Coordinator {
             settling: SettlePolicy::Never,
             ..ReadPlan::of(Projection::Version)
         };
-        let read = self.read(key, plan, options, &Recorder::off(self)).await;
+        let read = self
+            .reads
+            .read(key, plan, options, &Recorder::off(&self.context))
+            .await;
         read.is_ok_and(|done| is_same((version, has_value), (done.version, done.found)))
     }
 }
@@ -80,8 +84,11 @@ impl DistributedTransaction<'_> {
     pub async fn read(&mut self, keys: &[(Key, Need, Locking)]) -> Result<Vec<KeyRead>, Setback> {
         self.enter("transaction.read");
         for (key, _, locking) in keys {
-            if *locking != Locking::None && self.coordinator.fences.has(key) {
-                let fence = self.coordinator.complete_fence(key, self.round_options());
+            if *locking != Locking::None && self.coordinator.context.fences.has(key) {
+                let fence = self
+                    .coordinator
+                    .updates
+                    .complete_fence(key, self.round_options());
                 Box::pin(fence).await.map_err(Setback::Failed)?;
             }
         }
@@ -89,6 +96,7 @@ impl DistributedTransaction<'_> {
         self.leased.extend(locked.map(|it| it.0.clone()));
         let bytes = |index: &usize| READ_BYTES * usize::from(keys[*index].1 != Need::Presence);
         self.coordinator
+            .context
             .prefetch(keys.iter().take(WAVE_KEYS_MAX).map(|it| &it.0));
         let this = &*self;
         all_of(in_waves(0..keys.len(), bytes, |index| this.read_key(&keys[index])).await)
@@ -100,18 +108,18 @@ impl DistributedTransaction<'_> {
     ) -> Result<KeyRead, Setback> {
         let coordinator = self.coordinator;
         coordinator
-            .hot_keys
-            .note(key, self.round_options().deadline, &*coordinator.clock);
+            .context
+            .note_request(key, self.round_options().deadline);
         let read = match locking {
             Locking::None => Box::pin(self.read_unleased(key, *need)).await?,
             // A local commit needs no promise.
-            Locking::Promise if !coordinator.is_single_owner(key) => {
+            Locking::Promise if !coordinator.context.is_single_owner(key) => {
                 self.read_leased(key, *need, Round::Lock).await?
             }
             Locking::Lease | Locking::Promise => self.read_leased(key, *need, Round::Lease).await?,
         };
         if *need != Need::Presence {
-            coordinator.count_lookup(&CommandResult {
+            coordinator.context.count_lookup(&CommandResult {
                 found: read.0.has_value,
                 ..CommandResult::default()
             });
@@ -146,7 +154,12 @@ impl DistributedTransaction<'_> {
             ..self.round_options()
         };
         let recorder = self.round_recorder();
-        match self.coordinator.read(key, plan, options, &recorder).await {
+        match self
+            .coordinator
+            .reads
+            .read(key, plan, options, &recorder)
+            .await
+        {
             Ok(done) => Ok(done),
             Err(error) if error == UNSETTLED => Err(Setback::Conflict),
             // Settling has failed, which changes no value.
@@ -184,7 +197,8 @@ impl DistributedTransaction<'_> {
         let record = answer.record().filter(|_| need != Need::Presence);
         let hit = record.and_then(|it| {
             self.coordinator
-                .hit(it.clone(), self.coordinator.clock.wall_millis())
+                .context
+                .hit(it.clone(), self.coordinator.context.clock.wall_millis())
         });
         let observed = Observed {
             version: answer.newest.version(),

@@ -22,10 +22,10 @@ use super::{
 };
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator,
+        BATCH_KEYS_MAX,
         context::RequestAttempt,
         quorum::{OnNewer, WriteOutcome},
-        transaction::decisions::Claim,
+        transaction::{TransactionCoordinator, decisions::Claim},
         update::accept::Accept,
     },
     intent::{Outcome, TransactionId},
@@ -39,22 +39,20 @@ use crate::{
 
 /// The transactions whose intents this node resolves in the background. The number of decision records bounds them.
 #[derive(Default)]
-pub(in crate::coordinator) struct Resolutions {
+pub(super) struct Resolutions {
     running: Mutex<BTreeSet<u64>>,
     begun: AtomicU64,
     ended: Notify,
 }
 
-impl Resolutions {
-    pub(in crate::coordinator) fn is_empty(&self) -> bool {
-        lock(&self.running).is_empty()
+impl TransactionCoordinator {
+    /// Whether a committed transaction still replaces its intents in the background.
+    pub(in crate::coordinator) fn is_resolving(&self) -> bool {
+        !lock(&self.resolutions.running).is_empty()
     }
-}
 
-impl Coordinator {
-    /// Waits until a write quorum has the values of all transactions to which this node has replied. Until then, counts and scans
-    /// can take an intent for a value.
-    pub async fn await_resolutions(&self) {
+    /// Waits until a write quorum has the values of all transactions to which this node has replied.
+    pub(in crate::coordinator) async fn await_resolutions(&self) {
         let Resolutions {
             running,
             begun,
@@ -104,6 +102,7 @@ impl DistributedTransaction<'_> {
         // The first poll stores this node's copies, and queues the others before any later request of the client.
         if (&mut resolving).now_or_never().is_none() {
             self.coordinator
+                .context
                 .workers
                 .spawn_on_current("resolving", resolving);
         }
@@ -116,7 +115,8 @@ impl DistributedTransaction<'_> {
         let substitute = match (&changed.base, record.value().and_then(Value::flat)) {
             (Some(base), _) => self
                 .coordinator
-                .substitute_for((&key, &placement), base, &record),
+                .context
+                .substitute_for(&key, &placement, base, &record),
             (None, Some(bytes)) if bytes.len() >= DELTA_VALUE_BYTES_MIN => {
                 Some(Arc::new(Substitute::Delta(Patch {
                     base: intent,
@@ -146,6 +146,7 @@ impl DistributedTransaction<'_> {
         accept.substitute.is_none()
             && self
                 .coordinator
+                .context
                 .staging
                 .large_tree(&accept.record)
                 .is_some()
@@ -198,13 +199,13 @@ impl DistributedTransaction<'_> {
                     receipts: large.receipts.as_ref(),
                     ..RequestAttempt::new(&large.placement, &large.key, options, &recorder)
                 };
-                let requirement = coordinator.requirement(
+                let requirement = coordinator.context.requirement(
                     &large.placement,
                     options,
-                    coordinator.policy.write_quorum,
+                    coordinator.context.policy.write_quorum,
                 );
                 Vec::from_iter(
-                    Box::pin(coordinator.attempt_write(
+                    Box::pin(coordinator.context.attempt_write(
                         attempt,
                         requirement,
                         OnNewer::Abort,
@@ -213,7 +214,7 @@ impl DistributedTransaction<'_> {
                     .await,
                 )
             }
-            _ => coordinator.accept_together(batch, options).await,
+            _ => coordinator.updates.accept_together(batch, options).await,
         };
         let is_stored = |index: usize| {
             results
@@ -241,7 +242,7 @@ impl DistributedTransaction<'_> {
         let results = in_waves(
             Vec::from_iter(sent),
             |it| it.bytes(),
-            |it| this.resolve(it, (id, outcome)).map(Ok),
+            |it| this.resolve(it, id, outcome).map(Ok),
         )
         .await;
         let results = Vec::from_iter(results.into_iter().flatten());
@@ -254,7 +255,8 @@ impl DistributedTransaction<'_> {
     async fn resolve(
         &self,
         changed: &mut Changed,
-        (id, outcome): (TransactionId, Outcome),
+        id: TransactionId,
+        outcome: Outcome,
     ) -> Result<Option<Rewritten>, Setback> {
         let (key, (version, before)) = (&changed.key, changed.intent.unwrap_or_default());
         let rewritten = |after| Rewritten {

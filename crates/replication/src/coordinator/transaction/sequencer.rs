@@ -15,14 +15,15 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator, RequestError, RequestOptions,
-        contention::RecentKeys,
+        RequestError, RequestOptions,
         context::messages::operation,
         request::UNKNOWN,
-        transaction::decisions::{DecisionRecords, Location},
+        transaction::{
+            TransactionCoordinator,
+            decisions::{DecisionRecords, Location},
+        },
     },
     intent::{ReplyRecord, TransactionId},
-    key::{Database, Key, KeyHash, hash_tag},
     operation::{Failure, ForwardedTransactions, Kind, Operation, OperationReply},
     store::{Form, Value, lease_times::LEASE_MAX},
     sync::{Mutex, lock},
@@ -34,18 +35,13 @@ use crate::{
     },
 };
 
-/// How long a key is *sequenced* after a conflict, or after the sequencer has reported that other nodes use it.
-pub const SEQUENCED_FOR: Duration = Duration::from_secs(1);
 /// A reply record expires after this time.
 const REPLY_RECORD_LIFE: Duration = Duration::from_secs(600);
 
 /// Executes the transactions of another node. Returns `false` if it does not take them.
 type Executor = Box<dyn Fn(ReceivedForward) -> bool + Send + Sync>;
 
-pub(in crate::coordinator) struct Sequencing {
-    /// The sequencer of keys without a common hash tag is the executor of this key.
-    key: Key,
-    sequenced: RecentKeys,
+pub(super) struct Sequencing {
     reply_records: DecisionRecords,
     /// The forwards whose fences have failed. The limit of fences bounds them.
     lost: Mutex<Vec<TransactionId>>,
@@ -57,8 +53,6 @@ pub(in crate::coordinator) struct Sequencing {
 impl Default for Sequencing {
     fn default() -> Self {
         Self {
-            key: Key::new(Database::internal(b"sequencer")),
-            sequenced: RecentKeys::new(SEQUENCED_FOR),
             reply_records: DecisionRecords::with_life(REPLY_RECORD_LIFE),
             lost: Mutex::default(),
             executor: OnceLock::new(),
@@ -67,14 +61,7 @@ impl Default for Sequencing {
     }
 }
 
-impl Sequencing {
-    /// Number of transactions that wait at this node.
-    pub(in crate::coordinator) fn waiting(&self) -> usize {
-        Arc::strong_count(&self.waiting) - 1
-    }
-}
-
-/// Transactions that another node has forwarded to this one. Pass it to [`Coordinator::answer_forward`].
+/// Transactions that another node has forwarded to this one. Pass it to [`answer_forward`](crate::coordinator::Coordinator::answer_forward).
 pub struct ReceivedForward {
     pub origin: NodeId,
     /// The reply record, and its next number.
@@ -100,74 +87,41 @@ pub enum ForwardOutcome {
     Unknown,
 }
 
-impl Coordinator {
+impl TransactionCoordinator {
+    /// Number of transactions that wait at this node. See [`Self::count_waiting`].
+    pub(in crate::coordinator) fn waiting_transactions(&self) -> usize {
+        Arc::strong_count(&self.sequencing.waiting) - 1
+    }
+
     /// Counts a transaction as waiting until the result is dropped.
-    #[must_use]
-    pub fn count_waiting(&self) -> Arc<()> {
+    pub(in crate::coordinator) fn count_waiting(&self) -> Arc<()> {
         Arc::clone(&self.sequencing.waiting)
     }
 
     /// Lets this node be the sequencer.
-    pub fn set_transaction_executor(
+    pub(in crate::coordinator) fn set_transaction_executor(
         &self,
         executor: impl Fn(ReceivedForward) -> bool + Send + Sync + 'static,
     ) {
         let _set_before = self.sequencing.executor.set(Box::new(executor));
     }
 
-    /// The sequencer of a transaction on these keys, unless that is this node. It is none of `failed`. With `KeyHash::Redis`,
-    /// keys that have one hash tag have their executor as their sequencer.
-    #[must_use]
-    pub fn sequencer<'a>(
-        &self,
-        mut keys: impl Iterator<Item = &'a Key>,
-        failed: &[NodeId],
-    ) -> Option<NodeId> {
-        let tag_of = |key: &'a Key| hash_tag(Database::of_stored(key.bytes()).1);
-        let first = keys
-            .next()
-            .filter(|_| self.map.partitioner.key_hash == KeyHash::Redis);
-        let tagged = first.filter(|first| {
-            tag_of(first).is_some_and(|tag| keys.all(|it| tag_of(it) == Some(tag)))
-        });
-        self.executor_of(tagged.unwrap_or(&self.sequencing.key), failed)
-    }
-
-    /// Marks the key with this hash as one for which the transactions of several nodes compete.
-    pub fn note_sequenced(&self, hash: u64, now: Monotonic) {
-        self.sequencing.sequenced.insert(hash, now);
-    }
-
-    #[must_use]
-    #[inline]
-    pub fn is_sequenced(&self, hash: u64, now: Monotonic) -> bool {
-        self.sequencing.sequenced.contains(hash, now)
-    }
-
-    /// Notes that a request keeps waiting for a transaction on a key. Later Redis commands then join the transactions.
-    pub(in crate::coordinator) fn note_leased(&self, key: &Key) {
-        self.note_sequenced(key.hash(), self.clock.monotonic());
-    }
-
-    /// Lets the sequencer execute transactions at most once. Fences them if it has not answered after `patience`. `timeout` is
-    /// that of each update of the reply record. A fence also waits for the lease that a failed sequencer may have left.
-    ///
-    /// # Errors
-    /// The reply record could not be created, and nothing was sent.
-    pub async fn forward_transactions(
+    /// Lets the sequencer execute transactions at most once.
+    pub(in crate::coordinator) async fn forward_transactions(
         &self,
         sequencer: NodeId,
         payload: Bytes,
-        (patience, timeout): (Duration, Duration),
+        patience: Duration,
+        timeout: Duration,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<ForwardOutcome, RequestError> {
         let claim = self
             .claim_record(&self.sequencing.reply_records, &[Location::Own], timeout)
             .await?;
-        let (id, now) = (claim.id, self.clock.now());
-        let handle = self.expect_results(now.monotonic + patience)?;
+        let (id, now) = (claim.id, self.context.clock.now());
+        let handle = self.context.expect_results(now.monotonic + patience)?;
         let kind = Kind::Sequence(Box::new(ForwardedTransactions {
-            reply_to: self.own,
+            reply_to: self.context.own,
             id,
             payload,
         }));
@@ -176,6 +130,7 @@ impl Coordinator {
             ..operation(handle.token(0), now.monotonic + patience, kind)
         };
         if self
+            .context
             .transport
             .submit(sequencer, operation, now, true)
             .is_err()
@@ -185,7 +140,7 @@ impl Coordinator {
         let has_failed = tokio::select! {
             biased;
             _ = handle.wait() => false,
-            () = self.await_failure(sequencer, true) => true,
+            () = self.context.await_failure(sequencer, true) => true,
         };
         let outcome = match handle
             .update_results()
@@ -198,8 +153,10 @@ impl Coordinator {
             Some(Ok(Some(Err(UpdateError::Declined)))) => ForwardOutcome::Declined,
             Some(Err(Failure::NotSent | Failure::NotFull)) => ForwardOutcome::SequencerFailed,
             answer => {
-                match Box::pin(self.fence_forward(id, self.clock.monotonic() + timeout + LEASE_MAX))
-                    .await
+                match Box::pin(
+                    self.fence_forward(id, self.context.clock.monotonic() + timeout + LEASE_MAX),
+                )
+                .await
                 {
                     Ok(Some(ReplyRecord {
                         replies: Some(replies),
@@ -212,7 +169,7 @@ impl Coordinator {
                     Ok(None) => return Ok(ForwardOutcome::Unknown),
                     Err(_) => {
                         lock(&self.sequencing.lost).push(id);
-                        self.fences.add(&id.decision_key());
+                        self.context.fences.add(&id.decision_key());
                         return Ok(ForwardOutcome::Unknown);
                     }
                 }
@@ -228,12 +185,12 @@ impl Coordinator {
         id: TransactionId,
         deadline: Monotonic,
     ) -> Result<Option<ReplyRecord>, UpdateError> {
-        self.metrics.forwards_fenced.inc();
+        self.context.metrics.forwards_fenced.inc();
         let update = Update {
             change: Change::Function(Arc::new(Fence(id.number))),
             ..Update::KEEP
         };
-        let options = RequestOptions::quorum(self.clock.monotonic(), deadline);
+        let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
         let outcome = self
             .repeat_update(&id.decision_key(), update, options)
             .await?;
@@ -270,7 +227,7 @@ impl Coordinator {
             .sequencing
             .executor
             .get()
-            .filter(|_| self.takes_forwards_of(origin));
+            .filter(|_| self.context.takes_forwards_of(origin));
         match executor.is_some_and(|execute| {
             execute(ReceivedForward {
                 origin,
@@ -286,7 +243,11 @@ impl Coordinator {
     }
 
     /// Returns the outcome of a forward to its origin.
-    pub fn answer_forward(&self, forward: &ReceivedForward, outcome: ForwardOutcome) {
+    pub(in crate::coordinator) fn answer_forward(
+        &self,
+        forward: &ReceivedForward,
+        outcome: ForwardOutcome,
+    ) {
         let result = match outcome {
             ForwardOutcome::Executed(replies) => Ok(UpdateOutcome {
                 unmet: None,
@@ -298,7 +259,8 @@ impl Coordinator {
                 Err(UpdateError::Declined)
             }
         };
-        self.report((forward.origin, forward.token), vec![result]);
+        self.context
+            .report((forward.origin, forward.token), vec![result]);
     }
 }
 

@@ -16,25 +16,21 @@ impl SingleOwner<'_> {
     /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, has an intent, or is in doubt.
     /// With `is_lookup`, the read counts as a hit or a miss.
     pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
-        let (coordinator, wall_millis) = (self.coordinator, self.wall_millis());
+        let (context, wall_millis) = (self.context, self.wall_millis());
         if !self.may_read(key) {
             return None;
         }
-        let (version, hit, mark) = match coordinator
+        let (version, hit, mark) = match context
             .store
-            .read(key, coordinator.hybrid.now(wall_millis).millis())
+            .read(key, context.hybrid.now(wall_millis).millis())
         {
-            Lookup::Hit(record) => (
-                Some(record.version),
-                coordinator.hit(record, wall_millis),
-                None,
-            ),
+            Lookup::Hit(record) => (Some(record.version), context.hit(record, wall_millis), None),
             Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
             Lookup::Intent(_) | Lookup::InDoubt => return None,
         };
         let found = hit.is_some();
         if is_lookup {
-            coordinator.count_lookup(&CommandResult {
+            context.count_lookup(&CommandResult {
                 found,
                 ..CommandResult::default()
             });
@@ -80,8 +76,8 @@ impl SingleOwner<'_> {
         let local: SmallVec<[LocalKey<'_>; 4]> = local
             .collect::<Option<_>>()
             .ok_or(NotCommitted::NeedsRounds)?;
-        let version = self.coordinator.version_at(self.wall_millis());
-        self.coordinator
+        let version = self.context.version_at(self.wall_millis());
+        self.context
             .store
             .commit(&local, version, holder)
             .map(|()| version)

@@ -7,10 +7,11 @@ use futures_util::future::{join, join_all};
 
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator, RequestError,
+        BATCH_KEYS_MAX, RequestError,
         placement::Placement,
         request::{CommandResult, RequestOptions, Ttl, UNKNOWN},
         update::{
+            UpdateCoordinator,
             accept::Accept,
             proposals::Draft,
             queue::OpenRequest,
@@ -54,33 +55,39 @@ struct Sorted<'a> {
     queued: Vec<(usize, QueuedUpdate)>,
 }
 
-impl Coordinator {
-    /// Executes at most [`BATCH_KEYS_MAX`] updates of different keys, which keep their expiries. Returns their results in order.
-    /// If the future is dropped, any of them may still be applied.
-    pub async fn update_batch(
+impl UpdateCoordinator {
+    /// Executes at most [`BATCH_KEYS_MAX`] updates of different keys, which keep their expiries.
+    pub(in crate::coordinator) async fn update_batch(
         &self,
         keys: &[Key],
         updates: impl Iterator<Item = (Condition, Change)>,
         options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
         keys.iter()
-            .for_each(|key| self.hot_keys.note(key, options.deadline, &*self.clock));
+            .for_each(|key| self.context.note_request(key, options.deadline));
         let updates = updates
             .map(|what| options.queued(self.update_of(what, Ttl::Keep(None))))
             .collect();
         let outcomes = self.update_together(keys, updates, options).await;
         let errors = outcomes.iter().filter_map(|it| it.as_ref().err());
         let failed = errors
-            .inspect(|it| self.count_ended(Op::Update, Err(it), options.arrived))
+            .inspect(|it| {
+                self.context
+                    .count_ended(Op::Update, Err(it), options.arrived)
+            })
             .count();
-        let taken = self.clock.monotonic().saturating_sub(options.arrived);
-        self.count_many(
+        let taken = self
+            .context
+            .clock
+            .monotonic()
+            .saturating_sub(options.arrived);
+        self.context.count_many(
             Op::Update,
             OperationOutcome::Ok,
             (keys.len() - failed) as u64,
             taken,
         );
-        let now_millis = self.now_millis();
+        let now_millis = self.context.now_millis();
         let results = Vec::from_iter(
             outcomes
                 .into_iter()
@@ -88,7 +95,7 @@ impl Coordinator {
         );
         keys.iter()
             .zip(&results)
-            .for_each(|(key, result)| self.note_result(key, result));
+            .for_each(|(key, result)| self.context.note_result(key, result));
         results
     }
 
@@ -138,7 +145,7 @@ impl Coordinator {
             accepts: Vec::with_capacity(keys.len()),
             ..Sorted::default()
         };
-        let snapshot = self.map.snapshot.load();
+        let snapshot = self.context.map.snapshot.load();
         snapshot.prefetch_owners(keys.iter().map(|key| snapshot.slot(key)));
         let placement_of = |key| {
             let slot = snapshot.slot(key);
@@ -153,14 +160,17 @@ impl Coordinator {
         for (index, (key, queued)) in keys.iter().zip(updates).enumerate() {
             let is_usual = !queued.needs_all
                 && !self.is_contended(key, options.arrived)
-                && !self.fences.holds_up(key);
+                && !self.context.fences.holds_up(key);
             let opened = is_usual.then(|| Some((placement_of(key)?, self.open_request(key)?)));
             match opened.flatten() {
-                Some(opened) => self.execute_on_copy(&mut sorted, (index, key, queued), opened),
+                Some((placement, open)) => {
+                    self.execute_on_copy(&mut sorted, index, key, queued, placement, open)
+                }
                 None => sorted.queued.push((index, queued)),
             }
         }
-        self.metrics
+        self.context
+            .metrics
             .updates_served
             .inc_by((sorted.proposed.len() + sorted.unchanged.len()) as u64);
         sorted
@@ -169,8 +179,11 @@ impl Coordinator {
     fn execute_on_copy<'a>(
         &self,
         sorted: &mut Sorted<'a>,
-        (index, key, queued): (usize, &Key, QueuedUpdate),
-        (placement, mut open): (Placement, OpenRequest<'a>),
+        index: usize,
+        key: &Key,
+        queued: QueuedUpdate,
+        placement: Placement,
+        mut open: OpenRequest<'a>,
     ) {
         // The draft replaces this id.
         let mut request = UpdateRequest {
@@ -259,7 +272,7 @@ impl Coordinator {
 
     /// Completes an update whose proposal has failed.
     async fn continue_request(&self, key: &Key, mut proposed: Proposed<'_>) -> (usize, Outcome) {
-        self.metrics.update_retries.inc();
+        self.context.metrics.update_retries.inc();
         self.note_contended(key);
         self.execute_or_delegate(key, slice::from_mut(&mut proposed.request), None)
             .await;
@@ -285,6 +298,7 @@ impl Coordinator {
         }
         let read_keys = Vec::from_iter(unchanged.iter().map(|it| keys[it.index].clone()));
         let reads = self
+            .reads
             .read_together(&read_keys, Projection::Version, options)
             .await;
         let (mut outcomes, mut outdated) = (Vec::with_capacity(unchanged.len()), Vec::new());

@@ -2,7 +2,7 @@
 
 use crate::{
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator,
+        BATCH_KEYS_MAX,
         context::{dispatch::Dispatch, write_attempts::AttemptResult},
         exchange::{
             Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
@@ -11,7 +11,7 @@ use crate::{
         },
         quorum::OnNewer,
         request::RequestOptions,
-        update::accept::Accept,
+        update::{UpdateCoordinator, accept::Accept},
     },
     operation::{Kind, Origin},
 };
@@ -29,7 +29,7 @@ impl Accept {
     }
 }
 
-impl Coordinator {
+impl UpdateCoordinator {
     /// Runs at most [`BATCH_KEYS_MAX`] accept rounds, and returns their results in order. Returns none if nothing was sent. The
     /// first poll sends all operations.
     pub(in crate::coordinator) async fn accept_together(
@@ -50,14 +50,15 @@ impl Coordinator {
             let results = handle.write_batch(|batch| {
                 batch.release(|index, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
-                        Dispatch::new(self, accepts.len(), options.deadline)
+                        Dispatch::new(&self.context, accepts.len(), options.deadline)
                     });
                     let operation = dispatch.operation(
                         place,
-                        (write.slot, write.configuration.id()),
+                        write.slot,
+                        write.configuration.id(),
                         accepts[index].write(true),
                     );
-                    dispatch.add(self.own, true, operation);
+                    dispatch.add(self.context.own, true, operation);
                 });
                 // The batch may have waited only for the owners of other keys, so its deadline does not count.
                 let result = |it: &mut WriteExchange| {
@@ -78,12 +79,14 @@ impl Coordinator {
         accepts: &[Accept],
         options: RequestOptions,
     ) -> Option<ExchangeHandle<'_>> {
-        let mut dispatch = Dispatch::new(self, accepts.len(), options.deadline);
+        let mut dispatch = Dispatch::new(&self.context, accepts.len(), options.deadline);
         let (mut writes, mut patience) = (Vec::with_capacity(accepts.len()), None);
         for (index, accept) in accepts.iter().enumerate() {
             let placement = &accept.placement;
             let on_newer = accept.base.map_or(OnNewer::Abort, |_| OnNewer::Propose);
-            let requirement = self.requirement(placement, options, self.policy.write_quorum);
+            let requirement =
+                self.context
+                    .requirement(placement, options, self.context.policy.write_quorum);
             let preference = dispatch.preference(placement);
             let (awaited, id) = (
                 preference.prompt_copies(requirement),
@@ -92,18 +95,19 @@ impl Coordinator {
             dispatch.address(placement, preference.first(requirement.required));
             patience.get_or_insert_with(|| preference.patience());
             for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
-                let is_own = owner.node_id == self.own;
+                let is_own = owner.node_id == self.context.own;
                 if !(is_own && accept.base.is_some()) {
                     let operation = dispatch.operation(
                         batch_position(index, position),
-                        (placement.slot, id),
+                        placement.slot,
+                        id,
                         accept.write(is_own),
                     );
                     dispatch.add(owner.node_id, awaited.contains(position), operation);
                 }
             }
             writes.push(WriteExchange {
-                tally: self.write_tally(placement, requirement, on_newer),
+                tally: self.context.write_tally(placement, requirement, on_newer),
                 key: accept.key.clone(),
                 record: accept.record.clone(),
                 slot: placement.slot,
@@ -117,6 +121,7 @@ impl Coordinator {
             hedge_at: Some(dispatch.now.monotonic + patience?),
         };
         let handle = self
+            .context
             .in_flight
             .begin(Exchange::WriteBatch(WriteBatch::new(writes)), schedule)
             .ok()?;

@@ -7,21 +7,19 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{executors::is_responsive, messages::operation},
         update::{
+            UpdateCoordinator,
             queue::{Group, SPAN_NAME},
             request::UpdateRequest,
             rounds::Tries,
         },
     },
     key::Key,
-    operation::{
-        Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate, UpdateResults,
-    },
+    operation::{Failure, ForwardedUpdates, Kind, Operation, OperationReply, QueuedUpdate},
     receipts::is_recent,
     telemetry::traces::SpanScope,
-    transport::Completions as _,
+    trace::TraceParent,
     update::{Change, Condition, NotUpdated, UpdateError},
     value::FLAT_BYTES_MAX,
     version::Version,
@@ -32,7 +30,7 @@ use crate::{
 const PATIENCE_MIN: Duration = Duration::from_millis(200);
 const PATIENCE_MAX: Duration = Duration::from_millis(600);
 
-impl Coordinator {
+impl UpdateCoordinator {
     /// Lets other owners execute a request of this node if that is better. The request stays open if this node must execute it.
     pub(super) async fn delegate(
         &self,
@@ -43,10 +41,12 @@ impl Coordinator {
         // Large arguments do not fit into a message.
         let is_bound_here = |it: &QueuedUpdate| it.update.payload_bytes() > FLAT_BYTES_MAX;
         // The sequencer executes updates between its groups of transactions, which would starve them elsewhere.
-        let is_sequenced = self.is_sequenced(key.hash(), self.clock.monotonic());
+        let is_sequenced = self
+            .context
+            .is_sequenced(key.hash(), self.context.clock.monotonic());
         let next_executor = |failed: &[NodeId]| match is_sequenced {
-            true => self.sequencer([key].into_iter(), failed),
-            false => self.executor_of(key, failed),
+            true => self.context.sequencer([key].into_iter(), failed),
+            false => self.context.executor_of(key, failed),
         };
         if request.updates.iter().any(is_bound_here) || next_executor(&[]).is_none() {
             return;
@@ -64,7 +64,7 @@ impl Coordinator {
         {
             self.forward(executor, key, request, trace).await;
             if request.is_open() {
-                self.metrics.forwards_repeated.inc();
+                self.context.metrics.forwards_repeated.inc();
                 failed.push(executor);
             }
         }
@@ -77,19 +77,27 @@ impl Coordinator {
             return false;
         };
         let is_unconditional = update.condition == Condition::Always && !update.is_function();
-        !self.is_contended(key, self.clock.monotonic())
-            && (is_unconditional || self.placement(key).is_ok_and(|it| self.is_owner(&it)))
+        !self.is_contended(key, self.context.clock.monotonic())
+            && (is_unconditional
+                || self
+                    .context
+                    .placement(key)
+                    .is_ok_and(|it| self.context.is_owner(&it)))
     }
 
     /// Whether another owner of the key is late. Probes the owners, so that a later call can tell.
     pub(super) fn has_silent_owner(&self, key: &Key) -> bool {
         let is_silent = |peer| {
-            self.probe(peer);
-            !is_responsive(self.transport.peer_health(peer, self.clock.monotonic()))
+            self.context.probe(peer);
+            !is_responsive(
+                self.context
+                    .transport
+                    .peer_health(peer, self.context.clock.monotonic()),
+            )
         };
-        self.placement(key).is_ok_and(|placement| {
+        self.context.placement(key).is_ok_and(|placement| {
             let mut owners = placement.configuration.owners().iter();
-            owners.any(|it| it.node_id != self.own && is_silent(it.node_id))
+            owners.any(|it| it.node_id != self.context.own && is_silent(it.node_id))
         })
     }
 
@@ -101,22 +109,22 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) {
         let deadline = request.updates.iter().map(|it| it.deadline).max();
-        let (deadline, now) = (deadline.unwrap_or_default(), self.clock.now());
+        let (deadline, now) = (deadline.unwrap_or_default(), self.context.clock.now());
         if deadline <= now.monotonic {
             return request.fail(UpdateError::NotApplied(NotUpdated::Late));
         }
-        request.renew_id(|| Some(self.next_version()));
+        request.renew_id(|| Some(self.context.next_version()));
         let patience =
             (deadline.saturating_sub(now.monotonic) / 2).clamp(PATIENCE_MIN, PATIENCE_MAX);
         let until = request
             .id
             .map_or(deadline, |_| deadline.min(now.monotonic + patience));
-        let Ok(handle) = self.expect_results(until) else {
+        let Ok(handle) = self.context.expect_results(until) else {
             return request.fail(UpdateError::NotApplied(NotUpdated::Overloaded));
         };
         let updates = ForwardedUpdates {
             key: key.clone(),
-            reply_to: self.own,
+            reply_to: self.context.own,
             updates: request.updates.clone(),
             id: request.id,
             needs_accept: request.needs_accept,
@@ -126,6 +134,7 @@ impl Coordinator {
             ..operation(handle.token(0), deadline, Kind::Updates(Box::new(updates)))
         };
         if self
+            .context
             .transport
             .submit(executor, operation, now, true)
             .is_err()
@@ -135,16 +144,18 @@ impl Coordinator {
         tokio::select! {
             biased;
             _ = handle.wait() => {}
-            () = self.await_failure(executor, request.id.is_some()) => {}
+            () = self.context.await_failure(executor, request.id.is_some()) => {}
         }
         match handle.update_results() {
             Some(Ok(mut results)) if results.len() == request.updates.len() => {
                 for result in &mut results {
                     if let Ok(outcome) = result
                         && outcome.staged.is_some()
-                        && let Err(error) =
-                            Box::pin(self.fetch_staged_part((key, executor, deadline), outcome))
-                                .await
+                        && let Err(error) = Box::pin(
+                            self.context
+                                .fetch_staged_part(key, executor, deadline, outcome),
+                        )
+                        .await
                     {
                         *result = Err(error);
                     }
@@ -156,68 +167,54 @@ impl Coordinator {
         }
     }
 
-    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or
-    /// transactions for the sequencer.
-    pub fn receive(&self, operation: Operation) -> OperationReply {
-        match operation.kind {
-            Kind::Updates(forwarded) => {
-                let ForwardedUpdates {
-                    key,
+    /// Queues updates that another node has forwarded to this one.
+    pub(in crate::coordinator) fn receive_updates(
+        &self,
+        forwarded: ForwardedUpdates,
+        token: u64,
+        trace: Option<Box<TraceParent>>,
+    ) -> OperationReply {
+        let ForwardedUpdates {
+            key,
+            reply_to,
+            updates,
+            id,
+            needs_accept,
+        } = forwarded;
+        if id.is_some_and(|id| !self.may_execute(id, reply_to)) {
+            return OperationReply::Failed(Failure::NotFull);
+        }
+        let (count, reply_to) = (updates.len(), (reply_to, token));
+        let queued = self.decode_functions(updates).and_then(|updates| {
+            let request = UpdateRequest {
+                updates,
+                id,
+                needs_accept,
+                is_forwarded: true,
+                ..UpdateRequest::default()
+            };
+            let span = trace.and_then(|it| self.context.tracer.begin_operation(SPAN_NAME, &it));
+            self.enqueue(
+                &key,
+                Group {
+                    request,
                     reply_to,
-                    updates,
-                    id,
-                    needs_accept,
-                } = *forwarded;
-                if id.is_some_and(|id| !self.may_execute(id, reply_to)) {
-                    return OperationReply::Failed(Failure::NotFull);
-                }
-                let (count, reply_to) = (updates.len(), (reply_to, operation.token));
-                let queued = self.decode_functions(updates).and_then(|updates| {
-                    let request = UpdateRequest {
-                        updates,
-                        id,
-                        needs_accept,
-                        is_forwarded: true,
-                        ..UpdateRequest::default()
-                    };
-                    let span = (operation.trace)
-                        .and_then(|it| self.tracer.begin_operation(SPAN_NAME, &it));
-                    self.enqueue(
-                        &key,
-                        Group {
-                            request,
-                            reply_to,
-                            span,
-                        },
-                    )
-                });
-                if let Err(reason) = queued {
-                    self.report(reply_to, vec![Err(UpdateError::NotApplied(reason)); count]);
-                }
-            }
-            Kind::UpdateResults(results) => {
-                let UpdateResults { token, results } = *results;
-                self.in_flight
-                    .complete(token, OperationReply::UpdateResults(results));
-            }
-            Kind::Sequence(forwarded) => {
-                return self.receive_transactions(*forwarded, operation.token, operation.trace);
-            }
-            Kind::Write { .. }
-            | Kind::Read { .. }
-            | Kind::Reads { .. }
-            | Kind::NoteQuery(_)
-            | Kind::Transaction(_) => {
-                return OperationReply::Failed(Failure::Broken);
-            }
+                    span,
+                },
+            )
+        });
+        if let Err(reason) = queued {
+            self.context
+                .report(reply_to, vec![Err(UpdateError::NotApplied(reason)); count]);
         }
         OperationReply::Accepted
     }
 
     /// Whether this node takes a forwarded request. It also advances its clock, because all ballots must exceed the id.
     fn may_execute(&self, id: Version, origin: NodeId) -> bool {
-        self.takes_forwards_of(origin)
+        self.context.takes_forwards_of(origin)
             && self
+                .context
                 .version_above(id)
                 .is_some_and(|now| is_recent(id, now.stamp.millis()))
     }
@@ -229,7 +226,7 @@ impl Coordinator {
     ) -> Result<Vec<QueuedUpdate>, NotUpdated> {
         for queued in &mut updates {
             if let Change::Encoded(function) = &queued.update.change {
-                let decoded = (self.updates.decode_function)(function);
+                let decoded = (self.limits.decode_function)(function);
                 queued.update.change = Change::Function(decoded.ok_or(NotUpdated::OldMember)?);
             }
         }

@@ -1,18 +1,18 @@
 //! Renews and ends leases and reservations, without waiting for the owners.
 
 use crate::{
-    coordinator::{Coordinator, exchange::pending::Token},
+    coordinator::{exchange::pending::Token, update::UpdateCoordinator},
     key::Key,
     operation::{Kind, Lease, Operation, Projection},
     store::{Holder, lease_times::LEASE_MESSAGE_TIMEOUT},
 };
 
-impl Coordinator {
+impl UpdateCoordinator {
     /// Ends the reservations of an update that gives up. Otherwise, while one owner is unavailable, they would block the key
     /// until they expire. Owners end a reservation when its node releases a lease, even one that it does not hold.
     pub(super) fn end_reservations(&self, key: &Key) {
         let holder = Holder {
-            id: self.next_version(),
+            id: self.context.next_version(),
             millis: 0,
             waiting_since: 0,
         };
@@ -38,10 +38,10 @@ impl Coordinator {
 
     /// Acquires, renews or releases a lease without waiting for the owners.
     pub(in crate::coordinator) fn send_lease(&self, key: &Key, lease: Lease) {
-        let Ok(placement) = self.placement(key) else {
+        let Ok(placement) = self.context.placement(key) else {
             return;
         };
-        let now = self.clock.now();
+        let now = self.context.clock.now();
         let operation = Operation {
             token: Token::NONE.raw(),
             slot: placement.slot,
@@ -62,7 +62,8 @@ impl Coordinator {
         };
         for owner in placement.configuration.owners() {
             let _expires_if_not_sent =
-                self.transport
+                self.context
+                    .transport
                     .submit(owner.node_id, operation.clone(), now, true);
         }
     }

@@ -7,12 +7,12 @@ use std::sync::Arc;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, recorder::Recorder, write_attempts::AttemptResult},
         placement::Placement,
         quorum::{OnNewer, WriteOutcome},
         request::{Consistency, RequestOptions},
         update::{
+            UpdateCoordinator,
             accept::Accept,
             request::{Base, Computed, Growth, UpdateRequest, UpdateResults},
             rounds::RoundsOutcome,
@@ -31,7 +31,7 @@ pub(super) struct Draft {
     pub(super) computed: Computed,
 }
 
-impl Coordinator {
+impl UpdateCoordinator {
     /// Whether this node and any one peer can decide updates of a slot.
     ///
     /// A new owner would refuse each proposal, and get its record only as a hint.
@@ -42,8 +42,12 @@ impl Coordinator {
         placement: &Placement,
     ) -> bool {
         let owners = placement.owner_count();
-        self.may_propose(snapshot, placement)
-            && self.policy.quorum_of(owners, self.policy.write_quorum) == 2
+        self.context.may_propose(snapshot, placement)
+            && self
+                .context
+                .policy
+                .quorum_of(owners, self.context.policy.write_quorum)
+                == 2
             && !(0..owners).any(|it| placement.newcomers.contains(it))
     }
 
@@ -61,14 +65,19 @@ impl Coordinator {
             return None;
         }
         let placement = self
+            .context
             .placement(key)
             .ok()
-            .filter(|it| self.may_propose_updates(&self.map.snapshot.load(), it))?;
-        let requirement = self.requirement(&placement, options, self.policy.write_quorum);
-        self.check_reachable_now(&placement, requirement).ok()?;
+            .filter(|it| self.may_propose_updates(&self.context.map.snapshot.load(), it))?;
+        let requirement =
+            self.context
+                .requirement(&placement, options, self.context.policy.write_quorum);
+        self.context
+            .check_reachable_now(&placement, requirement)
+            .ok()?;
         let draft = self.draft(key, &placement, requests)?;
         let (accept, results) = self.promise_draft(key, placement, draft)?;
-        let recorder = Recorder::of_round(self, trace);
+        let recorder = Recorder::of_round(&self.context, trace);
         let attempt = RequestAttempt {
             substitute: accept.substitute.as_ref(),
             receipts: accept.receipts.as_ref(),
@@ -76,6 +85,7 @@ impl Coordinator {
             ..RequestAttempt::new(&accept.placement, key, options, &recorder)
         };
         let result = self
+            .context
             .attempt_write(attempt, requirement, OnNewer::Propose, &accept.record)
             .await;
         Some(self.conclude_proposal(&accept, result.as_ref().ok(), requests, results))
@@ -89,7 +99,11 @@ impl Coordinator {
         requests: &mut [UpdateRequest],
     ) -> Option<Draft> {
         requests.iter_mut().for_each(|it| it.is_proposed = true);
-        let copy = self.store.own_copy(key, self.now_millis()).ok()?;
+        let copy = self
+            .context
+            .store
+            .own_copy(key, self.context.now_millis())
+            .ok()?;
         // These versions are above the copy, because the clock is above all records.
         let versions = self.versions_for(requests, placement);
         let ballot = *versions.last().filter(|it| it.is_ballot())?;
@@ -102,7 +116,7 @@ impl Coordinator {
             mark_millis: copy.mark_millis(),
             list: Some(copy.list_for(ballot)),
             versions: &versions,
-            limits: self.updates.values,
+            limits: self.limits.values,
             growth: Growth::Allowed,
         };
         let computed = base.compute(requests);
@@ -129,16 +143,18 @@ impl Coordinator {
         ) = (computed, copy.base());
         let substitute = copy
             .record
-            .and_then(|it| self.substitute_for((key, &placement), &it, &record));
-        if substitute.is_none() && self.staging.large_tree(&record).is_some() {
+            .and_then(|it| self.context.substitute_for(key, &placement, &it, &record));
+        if substitute.is_none() && self.context.staging.large_tree(&record).is_some() {
             return None;
         }
-        let _changes_blocked = self.map.snapshot.block_changes();
-        self.map
+        let _changes_blocked = self.context.map.snapshot.block_changes();
+        self.context
+            .map
             .snapshot
             .vote(placement.slot, placement.configuration.id())
             .filter(|it| it.is_full)?;
-        self.store
+        self.context
+            .store
             .promise_on(key, &base, record.version, record.version.stamp.millis())
             .ok()?;
         Some((
@@ -179,16 +195,20 @@ impl Coordinator {
                 };
                 taking_part
                     .for_each(|(request, results)| request.doubt_round(unknown, ballot, results));
-                self.store.end_reservation(&accept.key, ballot.writer);
+                self.context
+                    .store
+                    .end_reservation(&accept.key, ballot.writer);
             }
             Some(_) | None => {
-                self.store.end_reservation(&accept.key, ballot.writer);
-                self.store.withdraw(&accept.key, ballot);
+                self.context
+                    .store
+                    .end_reservation(&accept.key, ballot.writer);
+                self.context.store.withdraw(&accept.key, ballot);
             }
         }
-        self.metrics.proposals_refused.inc();
+        self.context.metrics.proposals_refused.inc();
         if let Some(WriteOutcome::Superseded { by }) = result.and_then(|it| it.outcome) {
-            self.version_above(by);
+            self.context.version_above(by);
         }
         match result.is_some_and(|it| it.is_leased) {
             true => RoundsOutcome::Leased,

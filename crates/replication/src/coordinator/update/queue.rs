@@ -23,14 +23,13 @@ use tokio::sync::oneshot;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
         context::recorder::Recorder,
         explanation::Stage,
         request::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, UNKNOWN,
             Unavailable, UpdateReply,
         },
-        update::{request::UpdateRequest, rounds::Tries},
+        update::{UpdateCoordinator, request::UpdateRequest, rounds::Tries},
     },
     key::Key,
     operation::QueuedUpdate,
@@ -73,12 +72,12 @@ pub struct UpdateLimits {
 }
 
 /// Updates of one key that another node has forwarded in one message, or a single update from a client of this node.
-pub(in crate::coordinator) struct Group {
-    pub(in crate::coordinator) request: UpdateRequest,
+pub(super) struct Group {
+    pub(super) request: UpdateRequest,
     /// The node that waits for the results, and the token by which that node matches them to its request.
-    pub(in crate::coordinator) reply_to: (NodeId, u64),
+    pub(super) reply_to: (NodeId, u64),
     /// Set if the request is sampled. It ends when the updates have been executed.
-    pub(in crate::coordinator) span: Option<Box<Span>>,
+    pub(super) span: Option<Box<Span>>,
 }
 
 /// The name of the span of a [`Group`].
@@ -86,7 +85,7 @@ pub(super) const SPAN_NAME: &str = "update.rounds";
 
 /// The queued updates of all keys.
 #[derive(Default)]
-pub(in crate::coordinator) struct UpdateQueues {
+pub(super) struct UpdateQueues {
     queues: Mutex<HashMap<Key, Queue, foldhash::fast::FixedState>>,
 }
 
@@ -195,7 +194,7 @@ impl UpdateQueues {
     }
 
     /// Number of queued updates of all keys.
-    pub(in crate::coordinator) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         let queues = lock(&self.queues);
         queues.values().map(|queue| queue.updates).sum()
     }
@@ -204,7 +203,7 @@ impl UpdateQueues {
 /// The duty to serve the queue of a key, while this node executes a request on it without that queue. An origin must not have two
 /// open requests on one key. Dropping it passes the duty on to a task, if updates have been queued meanwhile.
 pub(super) struct OpenRequest<'a> {
-    coordinator: &'a Coordinator,
+    coordinator: &'a UpdateCoordinator,
     key: &'a Key,
     /// Whether the request may still take effect. Dropping it then fences the key.
     pub(super) is_in_doubt: bool,
@@ -216,7 +215,7 @@ impl Drop for OpenRequest<'_> {
             coordinator, key, ..
         } = *self;
         if self.is_in_doubt {
-            coordinator.fences.add(key);
+            coordinator.context.fences.add(key);
         }
         let mut queues = lock(&coordinator.queues.queues);
         if let Some((key, queue)) = queues
@@ -230,10 +229,21 @@ impl Drop for OpenRequest<'_> {
     }
 }
 
-impl Coordinator {
+impl UpdateCoordinator {
+    /// Number of updates in the queues of all keys.
+    pub(in crate::coordinator) fn queued_updates(&self) -> usize {
+        self.queues.len()
+    }
+
+    /// Whether any key has updates that are queued or in progress.
+    pub(in crate::coordinator) fn has_queues(&self) -> bool {
+        !lock(&self.queues.queues).is_empty()
+    }
+
     /// Marks the key as *contended*: several clients are writing it.
     pub(in crate::coordinator) fn note_contended(&self, key: &Key) {
-        self.contended.insert(key.hash(), self.clock.monotonic());
+        self.contended
+            .insert(key.hash(), self.context.clock.monotonic());
     }
 
     #[inline]
@@ -261,7 +271,10 @@ impl Coordinator {
     }
 
     /// Waits until this node's updates of these keys have ended, at most for [`IDLE_WAIT_MAX`].
-    pub async fn await_updates<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+    pub(in crate::coordinator) async fn await_updates<'a>(
+        &self,
+        keys: impl Iterator<Item = &'a Key>,
+    ) {
         let mut ends = Vec::new();
         {
             let mut queues = lock(&self.queues.queues);
@@ -279,21 +292,9 @@ impl Coordinator {
             tokio::select! {
                 biased;
                 _ = join_all(ends) => {}
-                () = self.clock.sleep(IDLE_WAIT_MAX) => {}
+                () = self.context.clock.sleep(IDLE_WAIT_MAX) => {}
             }
         }
-    }
-
-    /// Number of updates and transactions that are queued at this node.
-    #[must_use]
-    pub fn updates_waiting(&self) -> usize {
-        self.queues.len() + self.sequencing.waiting()
-    }
-
-    /// Whether this node is executing updates or resolving intents, also for other nodes.
-    #[must_use]
-    pub fn has_updates(&self) -> bool {
-        !lock(&self.queues.queues).is_empty() || !self.resolutions.is_empty()
     }
 
     /// Executes an update and returns its result.
@@ -307,13 +308,14 @@ impl Coordinator {
     ) -> Result<CommandResult, RequestError> {
         // Records the owners, in case the client has asked for an explanation of how the request was executed. The
         // explanation omits the two rounds, because another node may execute them.
-        let placement = self.placement(key)?;
+        let placement = self.context.placement(key)?;
         recorder.attempt();
         recorder.planned(
             &placement,
-            self.requirement(&placement, options, self.policy.write_quorum),
+            self.context
+                .requirement(&placement, options, self.context.policy.write_quorum),
         );
-        self.check_logs(key, options)?;
+        self.context.check_logs(key, options)?;
         recorder.enter(Stage::Quorum);
         let queued = options.queued(self.update_of(what, ttl));
         let outcome = match recorder.trace() {
@@ -327,7 +329,7 @@ impl Coordinator {
     }
 
     pub(super) fn update_of(&self, (condition, change): (Condition, Change), ttl: Ttl) -> Update {
-        let fresh = self.effective_ttl(ttl);
+        let fresh = self.context.effective_ttl(ttl);
         let expiry = match (ttl, &change) {
             (Ttl::Default, Change::Touch) | (Ttl::Never | Ttl::After(_), _) => {
                 Expiry::Replace(fresh)
@@ -346,7 +348,8 @@ impl Coordinator {
     pub(in crate::coordinator) async fn write_queued(
         &self,
         key: &Key,
-        (body, ttl): (Body, Option<Duration>),
+        body: Body,
+        ttl: Option<Duration>,
         continues: Option<Version>,
         options: RequestOptions,
         recorder: &Recorder<'_>,
@@ -367,16 +370,16 @@ impl Coordinator {
         let deadline = queued.deadline;
         let outcome = self.queue_update(key, queued, recorder.trace()).await?;
         // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
-        let left = || deadline.saturating_sub(self.clock.monotonic());
+        let left = || deadline.saturating_sub(self.context.clock.monotonic());
         tokio::select! {
             biased;
-            logged = self.wal.commit(outcome) => Ok(logged.into_inner()),
-            () = async { self.clock.sleep(left()).await } => Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
+            logged = self.context.wal.commit(outcome) => Ok(logged.into_inner()),
+            () = async { self.context.clock.sleep(left()).await } => Err(RequestError::WriteTimeout { stored: 0, needed: 1 }),
         }
     }
 
     pub(super) fn done(&self, outcome: UpdateOutcome) -> CommandResult {
-        Self::done_at(outcome, self.now_millis())
+        Self::done_at(outcome, self.context.now_millis())
     }
 
     pub(super) fn done_at(outcome: UpdateOutcome, now_millis: u64) -> CommandResult {
@@ -415,9 +418,9 @@ impl Coordinator {
         loop {
             match self.queue_once(key, queued.clone(), trace).await {
                 Err(RequestError::Unavailable(Unavailable::Update(NotUpdated::Leased)))
-                    if self.clock.monotonic() + 2 * LEASE_PATIENCE < queued.deadline =>
+                    if self.context.clock.monotonic() + 2 * LEASE_PATIENCE < queued.deadline =>
                 {
-                    self.note_leased(key)
+                    self.context.note_leased(key)
                 }
                 result => return result,
             }
@@ -431,11 +434,11 @@ impl Coordinator {
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateOutcome, RequestError> {
         let changed = (!matches!(queued.update.change, Change::Keep)).then_some(key);
-        if changed.is_some() && self.fences.is_full() {
+        if changed.is_some() && self.context.fences.is_full() {
             return Err(Unavailable::Overloaded.into());
         }
-        let handle = self.expect_results(queued.deadline)?;
-        let reply_to = (self.own, handle.token(0));
+        let handle = self.context.expect_results(queued.deadline)?;
+        let reply_to = (self.context.own, handle.token(0));
         let group = Group {
             request: UpdateRequest {
                 updates: vec![queued],
@@ -470,9 +473,9 @@ impl Coordinator {
     }
 
     pub(super) fn enqueue(&self, key: &Key, group: Group) -> Result<(), NotUpdated> {
-        let entered = self.queues.push(key, self.updates.queue_max, group);
+        let entered = self.queues.push(key, self.limits.queue_max, group);
         let is_new = entered.inspect_err(|_full| {
-            self.metrics.updates_refused.inc();
+            self.context.metrics.updates_refused.inc();
         })?;
         if is_new {
             self.spawn_queue(key.clone());
@@ -482,7 +485,8 @@ impl Coordinator {
 
     fn spawn_queue(&self, key: Key) {
         if let Some(own) = self.weak_self.upgrade() {
-            self.workers
+            self.context
+                .workers
                 .spawn_on_current("updates", Box::pin(own.serve_queue(key)));
         }
     }
@@ -495,7 +499,7 @@ impl Coordinator {
             if groups.is_empty() {
                 return;
             }
-            let is_own = |group: &&Group| group.reply_to.0 == self.own;
+            let is_own = |group: &&Group| group.reply_to.0 == self.context.own;
             let clients = groups.iter().filter(is_own).count();
             self.execute_groups(&key, groups).await;
             if skips > 0 {
@@ -511,7 +515,7 @@ impl Coordinator {
         tokio::select! {
             biased;
             _ = self.queues.await_more(key, count) => true,
-            () = self.clock.sleep(GROUP_COMMIT_WAIT) => false,
+            () = self.context.clock.sleep(GROUP_COMMIT_WAIT) => false,
         }
     }
 
@@ -536,7 +540,7 @@ impl Coordinator {
     /// Waits until an owner of the key is late while updates that do not need it are queued.
     async fn await_blockage(&self, key: &Key) {
         while !(self.queues.has_quorum_updates(key) && self.has_silent_owner(key)) {
-            self.clock.sleep(BLOCKAGE_INTERVAL).await;
+            self.context.clock.sleep(BLOCKAGE_INTERVAL).await;
         }
     }
 
@@ -552,7 +556,8 @@ impl Coordinator {
                 .iter()
                 .map(|it| (it.reply_to, it.request.updates.len())),
         );
-        self.metrics
+        self.context
+            .metrics
             .updates_served
             .inc_by(destinations.iter().map(|it| it.1 as u64).sum());
         let mut requests: Vec<UpdateRequest> = Vec::with_capacity(1);
@@ -564,22 +569,27 @@ impl Coordinator {
         }
         let mut fence = None;
         if let Some(own) = requests.last_mut().filter(|it| !it.is_forwarded) {
-            fence = self.fences.get(key);
-            let has_receipts =
-                fence.is_some() || self.placement(key).is_ok_and(|it| self.has_receipts(&it));
-            (own.id, own.needs_accept) =
-                (has_receipts.then(|| self.next_version()), fence.is_some());
+            fence = self.context.fences.get(key);
+            let has_receipts = fence.is_some()
+                || self
+                    .context
+                    .placement(key)
+                    .is_ok_and(|it| self.context.has_receipts(&it));
+            (own.id, own.needs_accept) = (
+                has_receipts.then(|| self.context.next_version()),
+                fence.is_some(),
+            );
             let deadline = own
                 .updates
                 .iter()
                 .map(|it| it.deadline)
                 .min()
                 .unwrap_or_default();
-            if fence.is_some() && !Box::pin(self.fence_lost_forwards(deadline)).await {
+            if fence.is_some() && !self.fence_lost_forwards(deadline).await {
                 own.fail(UpdateError::NotApplied(NotUpdated::Late));
             }
         }
-        let epoch = self.wal.epoch();
+        let epoch = self.context.wal.epoch();
         let needs_all = requests
             .iter()
             .flat_map(|it| &it.updates)
@@ -593,13 +603,13 @@ impl Coordinator {
         if let Some(fence) = fence
             && own_results.is_some_and(|it| it.iter().any(Result::is_ok))
         {
-            self.fences.remove(key, fence);
+            self.context.fences.remove(key, fence);
         }
-        if self.wal.is_enabled() && requests.iter().any(|it| it.is_forwarded) {
+        if self.context.wal.is_enabled() && requests.iter().any(|it| it.is_forwarded) {
             // This node may be part of the quorum, and the node that replies to the client waits only for its own disk.
-            self.wal.commit(()).await.into_inner();
+            self.context.wal.commit(()).await.into_inner();
         }
-        if self.wal.has_failed_since(epoch) {
+        if self.context.wal.has_failed_since(epoch) {
             let results = requests.iter_mut().flat_map(|it| &mut it.results).flatten();
             results
                 .filter(|it| it.is_ok())
@@ -608,11 +618,11 @@ impl Coordinator {
         let mut results = requests.into_iter().flat_map(|it| it.results).flatten();
         for (reply_to, count) in destinations {
             let mut results = Vec::from_iter(results.by_ref().take(count));
-            if reply_to.0 != self.own {
+            if reply_to.0 != self.context.own {
                 (results.iter_mut().flatten())
-                    .for_each(|outcome| self.stage_large_part(key, outcome));
+                    .for_each(|outcome| self.context.stage_large_part(key, outcome));
             }
-            self.report(reply_to, results);
+            self.context.report(reply_to, results);
         }
     }
 }
@@ -635,14 +645,14 @@ impl RequestOptions {
 
 /// Fences a key when it is dropped, unless `key` was cleared because the outcome of its update is known.
 struct FenceGuard<'a> {
-    coordinator: &'a Coordinator,
+    coordinator: &'a UpdateCoordinator,
     key: Option<&'a Key>,
 }
 
 impl Drop for FenceGuard<'_> {
     fn drop(&mut self) {
         if let Some(key) = self.key {
-            self.coordinator.fences.add(key);
+            self.coordinator.context.fences.add(key);
         }
     }
 }

@@ -17,7 +17,6 @@ use std::sync::{Arc, atomic::Ordering};
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
             Exchange, ReadExchange,
@@ -31,7 +30,10 @@ use crate::{
             CommandResult, Consistency, OUT_OF_MEMORY, PROMPT_RECORD, RequestError, RequestOptions,
             UNKNOWN, Unavailable,
         },
-        update::request::{Base, Computed, Growth, UpdateRequest},
+        update::{
+            UpdateCoordinator,
+            request::{Base, Computed, Growth, UpdateRequest},
+        },
     },
     key::Key,
     operation::{Failure, Lease, Origin, Projection},
@@ -103,7 +105,7 @@ pub(in crate::coordinator) enum PrepareResult {
     TombstonesFull,
 }
 
-impl Coordinator {
+impl UpdateCoordinator {
     /// Executes requests on one key, in order. Only with [`Tries::Once`] can they remain open.
     pub(in crate::coordinator) async fn execute_requests(
         &self,
@@ -112,7 +114,7 @@ impl Coordinator {
         limit: Tries,
         trace: Option<&Arc<SpanScope>>,
     ) {
-        let now = self.clock.monotonic();
+        let now = self.context.clock.monotonic();
         let queued = || requests.iter().flat_map(|it| &it.updates);
         let options = RequestOptions {
             consistency: if queued().any(|it| it.needs_all) {
@@ -131,7 +133,7 @@ impl Coordinator {
                 request.results = Some(outcomes.by_ref().take(request.updates.len()).collect());
             }
         } else if let Err(error) = self
-            .repeat_rounds(key, requests, options, (limit, None), trace)
+            .repeat_rounds(key, requests, options, limit, None, trace)
             .await
         {
             requests.iter_mut().for_each(|it| it.fail(error));
@@ -156,7 +158,8 @@ impl Coordinator {
                 key,
                 &mut requests,
                 options,
-                (Tries::UntilDeadline, lease),
+                Tries::UntilDeadline,
+                lease,
                 trace,
             )
             .await;
@@ -171,7 +174,8 @@ impl Coordinator {
         key: &Key,
         requests: &mut [UpdateRequest],
         options: RequestOptions,
-        (limit, lease): (Tries, Option<&Lease>),
+        limit: Tries,
+        lease: Option<&Lease>,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<(), UpdateError> {
         let (mut tries, mut preempted, mut growth) = (0u32, 0, Growth::Allowed);
@@ -184,19 +188,18 @@ impl Coordinator {
             let outcome = match proposed {
                 Some(outcome) => outcome,
                 None => {
-                    Box::pin(self.try_rounds(key, requests, options, (lease, growth), trace))
-                        .await?
+                    Box::pin(self.try_rounds(key, requests, options, lease, growth, trace)).await?
                 }
             };
             if matches!(outcome, RoundsOutcome::Leased) {
-                let now = self.clock.monotonic();
+                let now = self.context.clock.monotonic();
                 match leased_since.get_or_insert(now) {
                     since if *since == now => {}
                     since if now >= *since + LEASE_PATIENCE => {
                         let certain = requests.iter_mut().filter(|it| it.unknown.is_none());
                         certain.for_each(|it| it.fail(UpdateError::NotApplied(NotUpdated::Leased)));
                     }
-                    _ => self.note_leased(key),
+                    _ => self.context.note_leased(key),
                 }
             }
             if !requests.iter().any(UpdateRequest::is_open) {
@@ -214,7 +217,7 @@ impl Coordinator {
                 }
                 RoundsOutcome::OutOfMemory => return Err(OUT_OF_MEMORY),
                 RoundsOutcome::TombstonesFull => {
-                    if !Box::pin(self.await_tombstone_room(options.deadline)).await {
+                    if !Box::pin(self.context.await_tombstone_room(options.deadline)).await {
                         return Err(UpdateError::NotApplied(NotUpdated::TombstonesFull));
                     }
                     None
@@ -236,24 +239,25 @@ impl Coordinator {
                     self.back_off(key, tries)
                 }
             };
-            self.metrics.update_retries.inc();
-            self.store
-                .end_reservation(key, self.process.load(Ordering::Acquire));
+            self.context.metrics.update_retries.inc();
+            self.context
+                .store
+                .end_reservation(key, self.context.process.load(Ordering::Acquire));
             let is_certain = requests.iter().all(|it| it.unknown.is_none());
             if limit == Tries::Once {
                 self.end_reservations(key);
                 return Ok(());
             }
-            if is_certain && preempted >= self.updates.tries_max {
+            if is_certain && preempted >= self.limits.tries_max {
                 self.end_reservations(key);
                 return Err(UpdateError::NotApplied(NotUpdated::Contended {
                     tries: preempted,
                 }));
             }
             if let Some(pause) = pause {
-                self.clock.sleep(pause).await;
+                self.context.clock.sleep(pause).await;
             }
-            if self.clock.monotonic() >= options.deadline {
+            if self.context.clock.monotonic() >= options.deadline {
                 self.end_reservations(key);
                 return Err(UpdateError::NotApplied(NotUpdated::Late));
             }
@@ -264,7 +268,7 @@ impl Coordinator {
     fn back_off(&self, key: &Key, tries: u32) -> Option<Monotonic> {
         let pause = RETRY_PAUSE * (1 << tries.checked_sub(2)?.min(PAUSE_DOUBLINGS_MAX));
         self.end_reservations(key);
-        Some(self.with_jitter(pause, tries))
+        Some(self.context.with_jitter(pause, tries))
     }
 
     /// Avoids the two rounds if none of the updates would change anything, and returns their outcomes.
@@ -278,14 +282,14 @@ impl Coordinator {
         options: RequestOptions,
         trace: Option<&Arc<SpanScope>>,
     ) -> Option<Vec<UpdateOutcome>> {
-        let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+        let now_millis = self.context.now_millis();
         let unchanged = |current: Option<&Record>, newest: Option<Version>, mark_millis| {
             let state = State {
                 current,
                 newest,
                 mark_millis,
                 now_millis,
-                limits: self.updates.values,
+                limits: self.limits.values,
             };
             let version = newest.unwrap_or_default();
             let outcomes = updates
@@ -293,7 +297,7 @@ impl Coordinator {
                 .map(|it| it.outcome_if_unchanged(state, version));
             outcomes.collect::<Option<Vec<UpdateOutcome>>>()
         };
-        let (local, known) = match self.store.peek(key, now_millis) {
+        let (local, known) = match self.context.store.peek(key, now_millis) {
             Lookup::Hit(record) => {
                 let version = record.version;
                 (Some(record), Some(version))
@@ -303,12 +307,12 @@ impl Coordinator {
             Lookup::Intent(_) => return None,
         };
         unchanged(local.as_ref(), known, 0)?;
-        let recorder = Recorder::of_round(self, trace);
+        let recorder = Recorder::of_round(&self.context, trace);
         let plan = ReadPlan {
             settling: SettlePolicy::Never,
             ..ReadPlan::of(PROMPT_RECORD)
         };
-        let read = self.read(key, plan, options, &recorder);
+        let read = self.reads.read(key, plan, options, &recorder);
         let done = Box::pin(read).await.ok()?;
         // Another owner may still have the value. The rounds supersede it, so that the absence that the updates have seen
         // is final.
@@ -336,21 +340,25 @@ impl Coordinator {
         key: &Key,
         requests: &mut [UpdateRequest],
         options: RequestOptions,
-        (lease, growth): (Option<&Lease>, Growth),
+        lease: Option<&Lease>,
+        growth: Growth,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<RoundsOutcome, UpdateError> {
-        let placement = self.placement(key).map_err(not_applied)?;
+        let placement = self.context.placement(key).map_err(not_applied)?;
         let requirement = self.prepare_requirement(&placement);
-        let accepting = self.requirement(&placement, options, self.policy.write_quorum);
+        let accepting =
+            self.context
+                .requirement(&placement, options, self.context.policy.write_quorum);
         let reachable = std::cmp::max_by_key(requirement, accepting, |it| it.least);
-        self.check_reachable(&placement, reachable, options)
+        self.context
+            .check_reachable(&placement, reachable, options)
             .await
             .map_err(not_applied)?;
         let versions = self.versions_for(requests, &placement);
         let Some((first, ballot)) = versions.first().zip(versions.last()) else {
             return Ok(RoundsOutcome::Done);
         };
-        let recorder = Recorder::of_round(self, trace);
+        let recorder = Recorder::of_round(&self.context, trace);
         let attempt = RequestAttempt {
             ballot: Some(ballot),
             lease,
@@ -369,13 +377,15 @@ impl Coordinator {
             PrepareResult::Leased => return Ok(RoundsOutcome::Leased),
             PrepareResult::TombstonesFull => return Ok(RoundsOutcome::TombstonesFull),
             PrepareResult::Reconfigured | PrepareResult::InDoubt => {
-                let changed = self.await_reconfiguration(&placement, 1, options, &recorder);
+                let changed = self
+                    .context
+                    .await_reconfiguration(&placement, 1, options, &recorder);
                 Box::pin(changed).await;
                 return Ok(RoundsOutcome::Reconfigured);
             }
         };
         let has_record = newest.version().is_some();
-        let fetched = Box::pin(self.record_of(attempt, newest)).await;
+        let fetched = Box::pin(self.reads.record_of(attempt, newest)).await;
         if has_record && fetched.record.is_none() {
             return Ok(RoundsOutcome::NotStored);
         }
@@ -385,7 +395,7 @@ impl Coordinator {
                 receipts: list.as_ref(),
                 ..attempt
             };
-            return self.resolve_abandoned(attempt, intent).await;
+            return self.recovery()?.resolve_abandoned(attempt, intent).await;
         }
         // Versions serve as fencing tokens, so each update needs a higher version than the record that it replaces. The
         // promises guarantee this only for the ballot, which is the version of the last update. The version of the
@@ -399,7 +409,7 @@ impl Coordinator {
                 .raise_clock_above(newer.version)
                 .map(|()| RoundsOutcome::NotStored);
         }
-        let now_millis = self.hybrid.now(self.clock.wall_millis()).millis();
+        let now_millis = self.context.now_millis();
         let newest = fetched.record.as_ref().map(|record| record.version);
         let base = Base {
             current: fetched.record.filter(|record| record.is_live(now_millis)),
@@ -407,7 +417,7 @@ impl Coordinator {
             mark_millis,
             list,
             versions: &versions,
-            limits: self.updates.values,
+            limits: self.limits.values,
             growth,
         };
         let outcome = self.accept_requests(attempt, requests, base).await;
@@ -423,11 +433,11 @@ impl Coordinator {
         placement: &Placement,
     ) -> Vec<Version> {
         let has_receipts =
-            self.has_receipts(placement) || requests.iter().any(|it| it.id.is_some());
+            self.context.has_receipts(placement) || requests.iter().any(|it| it.id.is_some());
         let mut versions = Vec::new();
         for request in requests.iter_mut().filter(|it| it.is_open()) {
-            request.renew_id(|| has_receipts.then(|| self.next_version()));
-            versions.extend(request.updates.iter().map(|_| self.next_version()));
+            request.renew_id(|| has_receipts.then(|| self.context.next_version()));
+            versions.extend(request.updates.iter().map(|_| self.context.next_version()));
         }
         if let Some(last) = versions.last_mut().filter(|_| has_receipts) {
             *last = last.to_ballot();
@@ -458,7 +468,7 @@ impl Coordinator {
         }
         let patch = base
             .current
-            .and_then(|it| self.patch(attempt, &it, &record));
+            .and_then(|it| self.context.patch(attempt, &it, &record));
         let list = list.map(Arc::new);
         let attempt = RequestAttempt {
             substitute: patch.as_ref(),
@@ -483,12 +493,12 @@ impl Coordinator {
         placement: &Placement,
     ) -> QuorumRequirement {
         let owners = placement.owner_count();
-        let required = self.policy.cover_of(owners);
+        let required = self.context.policy.cover_of(owners);
         QuorumRequirement {
             owners,
             required,
             least: required,
-            rule: self.policy.rule_of(owners),
+            rule: self.context.policy.rule_of(owners),
         }
     }
 
@@ -497,7 +507,7 @@ impl Coordinator {
         &self,
         version: Version,
     ) -> Result<(), UpdateError> {
-        match self.version_above(version) {
+        match self.context.version_above(version) {
             Some(_) => Ok(()),
             None => Err(UpdateError::NotApplied(NotUpdated::Late)),
         }
@@ -516,7 +526,7 @@ impl Coordinator {
             (0..requirement.owners).zip(attempt.placement.configuration.owners())
         {
             tally.ask(position);
-            if self.transport.reach(owner.node_id) == LinkState::Stalled {
+            if self.context.transport.reach(owner.node_id) == LinkState::Stalled {
                 tally.stall(position);
             }
         }
@@ -530,19 +540,19 @@ impl Coordinator {
                 0..requirement.owners,
             ),
         }));
-        let now = self.clock.now();
-        let peer_health = |peer| self.transport.peer_health(peer, now.monotonic);
-        let preference = Preference::new(attempt.placement, self.own, peer_health);
+        let now = self.context.clock.now();
+        let peer_health = |peer| self.context.transport.peer_health(peer, now.monotonic);
+        let preference = Preference::new(attempt.placement, self.context.own, peer_health);
         let schedule = Schedule {
             deadline: attempt.options.deadline,
             hedge_at: Some(now.monotonic + preference.patience()),
         };
-        let begun = self.in_flight.begin(exchange, schedule);
+        let begun = self.context.in_flight.begin(exchange, schedule);
         let handle = begun.map_err(not_applied)?;
         let is_own = |position: &u8| {
             let owners = attempt.placement.configuration.owners();
             let owner = owners.get(usize::from(*position));
-            owner.is_some_and(|owner| owner.node_id == self.own)
+            owner.is_some_and(|owner| owner.node_id == self.context.own)
         };
         // Asks peers first, so that they work while this node reads its own copy. If this node is an owner, peers
         // return only their version.
@@ -559,10 +569,11 @@ impl Coordinator {
             let asks_for_lease =
                 attempt.ballot.is_none() && attempt.lease.is_some_and(|it| !it.is_released);
             let is_awaited = asks_for_lease || awaited.contains(position);
-            self.submit_read(&handle, attempt, position, projection, (is_awaited, now));
+            self.reads
+                .submit_read(&handle, attempt, position, projection, is_awaited, now);
         }
         for position in own {
-            self.send_read(&handle, attempt, position, wanted);
+            self.reads.send_read(&handle, attempt, position, wanted);
         }
         let mut woken = handle.wait().await;
         let is_late = |read: &mut ReadExchange| {
@@ -593,13 +604,18 @@ impl Coordinator {
         attempt: RequestAttempt<'_>,
         record: &Record,
     ) -> Result<u8, NotAccepted> {
-        let requirement =
-            self.requirement(attempt.placement, attempt.options, self.policy.write_quorum);
+        let requirement = self.context.requirement(
+            attempt.placement,
+            attempt.options,
+            self.context.policy.write_quorum,
+        );
         let on_newer = match attempt.receipts {
             Some(_) => OnNewer::Confirm(Origin::Update),
             None => OnNewer::Final,
         };
-        let written = self.attempt_write(attempt, requirement, on_newer, record);
+        let written = self
+            .context
+            .attempt_write(attempt, requirement, on_newer, record);
         let result = written.await.map_err(|unavailable| NotAccepted {
             next: Err(not_applied(unavailable)),
             unknown: None,
@@ -649,7 +665,7 @@ impl Coordinator {
             substitute: None,
             ..attempt
         };
-        let confirmed = Box::pin(self.write_back(attempt, record)).await;
+        let confirmed = Box::pin(self.context.write_back(attempt, record)).await;
         confirmed == Some(WriteOutcome::Acknowledged)
     }
 }

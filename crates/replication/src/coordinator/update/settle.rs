@@ -1,18 +1,16 @@
 //! Settles keys and completes fences. Both execute an empty update, after which an earlier write with an unknown outcome
 //! has taken effect or never will.
 
-use std::sync::Arc;
-
 use futures_util::future::join_all;
 
 use crate::{
     clock::Monotonic,
     coordinator::{
-        Coordinator,
         context::{SETTLE_TIMEOUT, recorder::Recorder},
         quorum::QuorumRule,
         read::ReadPlan,
         request::{CommandResult, Consistency, Detail, RequestError, RequestOptions},
+        update::UpdateCoordinator,
     },
     key::Key,
     operation::{Projection, QueuedUpdate},
@@ -26,22 +24,22 @@ const SETTLE_PAUSE: Monotonic = Monotonic::from_millis(10);
 const PASS_FENCES_MAX: usize = 8192;
 const CONCURRENT_FENCES: usize = 64;
 
-impl Coordinator {
-    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
-    /// be able to tell that the value is current, and would delete it.
-    ///
-    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
-    /// and settling would store it again.
-    pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
-        let arrived = self.clock.monotonic();
+impl UpdateCoordinator {
+    /// Settles a key if all its owners answer, and returns whether it succeeded.
+    pub(in crate::coordinator) async fn settle_on_all(&self, key: Key) -> bool {
+        let arrived = self.context.clock.monotonic();
         let quorum = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
-        let recorder = Recorder::off(&self);
-        let read = |options| self.read(&key, ReadPlan::of(Projection::Version), options, &recorder);
-        if self.store.is_about_to_evict() {
+        let recorder = Recorder::off(&self.context);
+        let read = |options| {
+            self.reads
+                .read(&key, ReadPlan::of(Projection::Version), options, &recorder)
+        };
+        if self.context.store.is_about_to_evict() {
             // If each write needs all owners, none has missed a delete.
             let rule = self
+                .context
                 .placement(&key)
-                .map(|it| self.policy.rule_of(it.owner_count()));
+                .map(|it| self.context.policy.rule_of(it.owner_count()));
             if rule == Ok(QuorumRule::FullOwnerOfAllWrites) {
                 return true;
             }
@@ -73,9 +71,9 @@ impl Coordinator {
             {
                 // Settling keeps the value, so it can be repeated.
                 Err(RequestError::Unknown { .. } | RequestError::Unanswered)
-                    if self.clock.monotonic() < options.deadline =>
+                    if self.context.clock.monotonic() < options.deadline =>
                 {
-                    self.clock.sleep(SETTLE_PAUSE).await;
+                    self.context.clock.sleep(SETTLE_PAUSE).await;
                 }
                 outcome => {
                     return Ok(CommandResult {
@@ -110,11 +108,11 @@ impl Coordinator {
 
     /// Completes fences until a whole group of them fails.
     pub(in crate::coordinator) async fn complete_fences(&self) {
-        let keys = self.fences.first(PASS_FENCES_MAX);
+        let keys = self.context.fences.first(PASS_FENCES_MAX);
         for some in keys.chunks(CONCURRENT_FENCES) {
-            let now = self.clock.monotonic();
+            let now = self.context.clock.monotonic();
             let options = RequestOptions::quorum(now, now + SETTLE_TIMEOUT);
-            let open = some.iter().filter(|key| self.fences.has(key));
+            let open = some.iter().filter(|key| self.context.fences.has(key));
             let results = join_all(open.map(|key| self.complete_fence(key, options))).await;
             if results.iter().all(Result::is_err) {
                 return;

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use crate::{
     clock::Monotonic,
     coordinator::{
-        BATCH_KEYS_MAX, Coordinator,
+        BATCH_KEYS_MAX,
         context::{dispatch::Dispatch, recorder::Recorder, write_attempts::AttemptResult},
         exchange::{
             Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
@@ -18,6 +18,7 @@ use crate::{
         quorum::{OnNewer, QuorumRequirement, WriteOutcome},
         request::{CommandResult, Consistency, RequestError, RequestOptions, Ttl, Unavailable},
         write::{
+            WriteCoordinator,
             once::{PlainWrite, Progress, Step},
             unacknowledged,
         },
@@ -152,17 +153,15 @@ impl FirstAttempt {
     }
 }
 
-impl Coordinator {
-    /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
-    /// a batch with failures, and while a log fails.
-    pub fn may_batch(&self, arrived: Monotonic) -> bool {
+impl WriteCoordinator {
+    /// Whether Sets that the node received at `arrived` should be executed as a batch.
+    pub(in crate::coordinator) fn may_batch(&self, arrived: Monotonic) -> bool {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
-            && !self.has_failed_logs()
+            && !self.context.has_failed_logs()
     }
 
-    /// Executes at most [`BATCH_KEYS_MAX`] Sets of different keys. Returns their results in order. If the future is
-    /// dropped, any of them may still be applied.
-    pub async fn set_batch(
+    /// Executes at most [`BATCH_KEYS_MAX`] Sets of different keys.
+    pub(in crate::coordinator) async fn set_batch(
         &self,
         sets: &[Set],
         options: RequestOptions,
@@ -172,7 +171,7 @@ impl Coordinator {
             "more Sets than a token can number"
         );
         for set in sets {
-            self.hot_keys.note(&set.key, options.deadline, &*self.clock);
+            self.context.note_request(&set.key, options.deadline);
         }
         let read = match self.writes_once(options) {
             true => Some(self.read_versions_of(sets, options).await),
@@ -189,8 +188,13 @@ impl Coordinator {
             }
         };
         if attempts.len() == sets.len() && attempts.iter().all(FirstAttempt::is_done) {
-            let taken = self.clock.monotonic().saturating_sub(options.arrived);
-            self.count_many(Op::Set, OperationOutcome::Ok, attempts.len() as u64, taken);
+            let taken = self
+                .context
+                .clock
+                .monotonic()
+                .saturating_sub(options.arrived);
+            self.context
+                .count_many(Op::Set, OperationOutcome::Ok, attempts.len() as u64, taken);
             let ended = attempts.into_iter().filter_map(|attempt| match attempt {
                 FirstAttempt::Ended(result) => Some(result),
                 FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
@@ -198,7 +202,7 @@ impl Coordinator {
             let results = Vec::from_iter(ended);
             sets.iter()
                 .zip(&results)
-                .for_each(|(set, result)| self.note_result(&set.key, result));
+                .for_each(|(set, result)| self.context.note_result(&set.key, result));
             return results;
         }
         let mut attempts = attempts.into_iter();
@@ -220,9 +224,13 @@ impl Coordinator {
     /// succeeded.
     async fn read_versions_of(&self, sets: &[Set], options: RequestOptions) -> Selection {
         let (indexes, keys): (Vec<usize>, Vec<Key>) = {
-            let snapshot = self.map.snapshot.load();
+            let snapshot = self.context.map.snapshot.load();
             snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
-            let has_proposals = self.policy.cover_of(self.policy.replication_factor) == 2;
+            let has_proposals = self
+                .context
+                .policy
+                .cover_of(self.context.policy.replication_factor)
+                == 2;
             let needs_read =
                 |set: &Set| !(has_proposals && snapshot.is_full(snapshot.slot(&set.key)));
             let others = sets.iter().enumerate().filter(|it| needs_read(it.1));
@@ -235,14 +243,19 @@ impl Coordinator {
             consistency: Consistency::Quorum,
             ..options
         };
-        let results = Box::pin(self.read_together(&keys, Projection::Version, options)).await;
+        let results = Box::pin(
+            self.reads
+                .read_together(&keys, Projection::Version, options),
+        )
+        .await;
         let (mut read, mut newest) = (0, None);
         for (index, result) in indexes.into_iter().zip(results) {
             if let Some(Ok(done)) = result {
                 (read, newest) = (read | 1 << index, newest.max(done.version));
             }
         }
-        self.version_above(newest.unwrap_or_default())
+        self.context
+            .version_above(newest.unwrap_or_default())
             .map_or(0, |_| read)
     }
 
@@ -258,12 +271,13 @@ impl Coordinator {
             let attempts = handle.write_batch(|batch| {
                 let count = batch.writes.len();
                 batch.release(|_, place, write| {
-                    let dispatch =
-                        own.get_or_insert_with(|| Dispatch::new(self, count, options.deadline));
+                    let dispatch = own.get_or_insert_with(|| {
+                        Dispatch::new(&self.context, count, options.deadline)
+                    });
                     let kind = write_of(&write.key, &write.record, Origin::Valid);
                     let operation =
-                        dispatch.operation(place, (write.slot, write.configuration.id()), kind);
-                    dispatch.add(self.own, true, operation);
+                        dispatch.operation(place, write.slot, write.configuration.id(), kind);
+                    dispatch.add(self.context.own, true, operation);
                 });
                 let writes = batch.writes.iter_mut();
                 match (&own, is_plain) {
@@ -280,7 +294,7 @@ impl Coordinator {
     }
 
     fn pause_batching(&self) {
-        let until = (self.clock.monotonic() + BATCHING_PAUSE).as_millis();
+        let until = (self.context.clock.monotonic() + BATCHING_PAUSE).as_millis();
         let until = u64::try_from(until).unwrap_or(u64::MAX);
         self.batching_paused_until_millis
             .store(until, Ordering::Relaxed);
@@ -299,9 +313,15 @@ impl Coordinator {
             Some(FirstAttempt::Ended(result)) => result.inspect_err(fence),
             Some(FirstAttempt::Continued(continued)) => {
                 let (mut write, step) = *continued;
-                write.ttl = self.effective_ttl(set.ttl);
-                self.finish_plain(&set.key, &mut write, step, options, &Recorder::off(self))
-                    .await
+                write.ttl = self.context.effective_ttl(set.ttl);
+                self.finish_plain(
+                    &set.key,
+                    &mut write,
+                    step,
+                    options,
+                    &Recorder::off(&self.context),
+                )
+                .await
             }
             Some(FirstAttempt::Retry {
                 mut record,
@@ -311,8 +331,8 @@ impl Coordinator {
             }) => {
                 let version = match newer {
                     Some(newer) => {
-                        self.metrics.restamps.inc();
-                        self.version_above(newer)
+                        self.context.metrics.restamps.inc();
+                        self.context.version_above(newer)
                     }
                     None => Some(record.version),
                 };
@@ -333,13 +353,16 @@ impl Coordinator {
                 result.inspect_err(fence)
             }
             None => {
-                let write = (Body::Value(set.value.clone()), self.effective_ttl(set.ttl));
-                self.write(&set.key, write, options, &Recorder::off(self))
+                let (body, ttl) = (
+                    Body::Value(set.value.clone()),
+                    self.context.effective_ttl(set.ttl),
+                );
+                self.write(&set.key, body, ttl, options, &Recorder::off(&self.context))
                     .await
             }
         };
-        self.count(Op::Set, &result, options);
-        self.note_result(&set.key, &result);
+        self.context.count(Op::Set, &result, options);
+        self.context.note_result(&set.key, &result);
         result
     }
 
@@ -350,9 +373,15 @@ impl Coordinator {
         record: Record,
         options: RequestOptions,
     ) -> Result<CommandResult, RequestError> {
-        let write = (record, self.effective_ttl(set.ttl));
-        self.mutate(&set.key, write, options, &Recorder::off(self))
-            .await
+        let ttl = self.context.effective_ttl(set.ttl);
+        self.mutate(
+            &set.key,
+            record,
+            ttl,
+            options,
+            &Recorder::off(&self.context),
+        )
+        .await
     }
 
     /// Sends records to their owners, and returns which. If a slot has no owners yet or too few reachable ones, sends nothing
@@ -364,9 +393,9 @@ impl Coordinator {
         options: RequestOptions,
     ) -> Option<(ExchangeHandle<'_>, Selection)> {
         let mut sent = 0;
-        let mut dispatch = Dispatch::new(self, sets.len(), options.deadline);
+        let mut dispatch = Dispatch::new(&self.context, sets.len(), options.deadline);
         let mut writes = Vec::with_capacity(sets.len());
-        let snapshot = self.map.snapshot.load();
+        let snapshot = self.context.map.snapshot.load();
         if read.is_none() {
             snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
         }
@@ -379,12 +408,13 @@ impl Coordinator {
                 newcomers: snapshot.newcomers(slot),
             };
             let on_newer = match read {
-                None if self.fences.holds_up(&set.key) => continue,
+                None if self.context.fences.holds_up(&set.key) => continue,
                 None => self.restamping(&placement, options),
                 Some(_) if self.must_queue(&set.key, options) => continue,
                 Some(read) if read >> index & 1 == 1 => OnNewer::Confirm(Origin::Valid),
                 Some(_)
-                    if set.value.flat().is_some() && self.may_propose(&snapshot, &placement) =>
+                    if set.value.flat().is_some()
+                        && self.context.may_propose(&snapshot, &placement) =>
                 {
                     OnNewer::Propose
                 }
@@ -399,19 +429,22 @@ impl Coordinator {
             let awaited = preference.prompt_copies(requirement);
             dispatch.address(&placement, preference.first(requirement.required));
             let body = Body::Value(set.value.clone());
-            let record =
-                self.new_record(body, self.effective_ttl(set.ttl), dispatch.now.wall_millis);
+            let record = self.context.new_record(
+                body,
+                self.context.effective_ttl(set.ttl),
+                dispatch.now.wall_millis,
+            );
             for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
-                if on_newer == OnNewer::Propose && owner.node_id == self.own {
+                if on_newer == OnNewer::Propose && owner.node_id == self.context.own {
                     continue;
                 }
                 let write = write_of(&set.key, &record, on_newer.origin());
                 let operation =
-                    dispatch.operation(batch_position(writes.len(), position), (slot, id), write);
+                    dispatch.operation(batch_position(writes.len(), position), slot, id, write);
                 dispatch.add(owner.node_id, awaited.contains(position), operation);
             }
             writes.push(WriteExchange {
-                tally: self.write_tally(&placement, requirement, on_newer),
+                tally: self.context.write_tally(&placement, requirement, on_newer),
                 key: set.key.clone(),
                 record,
                 slot,
@@ -425,7 +458,7 @@ impl Coordinator {
             deadline: options.deadline,
             hedge_at: read.map(|_| dispatch.now.monotonic + BATCH_PATIENCE),
         };
-        let handle = self.in_flight.begin(exchange, schedule).ok()?;
+        let handle = self.context.in_flight.begin(exchange, schedule).ok()?;
         dispatch.send(&handle);
         Some((handle, sent))
     }

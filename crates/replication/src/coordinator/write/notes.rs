@@ -5,12 +5,13 @@
 
 use crate::{
     coordinator::{
-        Coordinator, RequestError, RequestOptions,
+        RequestError, RequestOptions,
         context::recorder::Recorder,
         exchange::{Exchange, ReadExchange, pending::Schedule},
         placement::Placement,
         quorum::{OwnerAnswer, OwnerSet, QuorumRequirement, QuorumRule, ReadTally},
         request::UNKNOWN,
+        write::WriteCoordinator,
     },
     key::Key,
     operation::{Kind, NoteQuery, Operation},
@@ -18,7 +19,7 @@ use crate::{
     version::Version,
 };
 
-impl Coordinator {
+impl WriteCoordinator {
     /// Whether an owner has noted a version. `proposed` has the owners of the proposal.
     ///
     /// # Errors
@@ -27,11 +28,12 @@ impl Coordinator {
         &self,
         key: &Key,
         version: Version,
-        (proposed, witnesses): (&Placement, OwnerSet),
+        proposed: &Placement,
+        witnesses: OwnerSet,
         options: RequestOptions,
     ) -> Result<bool, RequestError> {
         // A witness could still confirm an earlier accept round that reveals the write, until it has a later list.
-        let after = self.next_version();
+        let after = self.context.next_version();
         let query = NoteQuery {
             key: key.clone(),
             version,
@@ -40,28 +42,27 @@ impl Coordinator {
         let owners = (0..).zip(proposed.configuration.owners());
         let witnesses = Vec::from_iter(owners.filter(|it| witnesses.contains(it.0)).map(|it| it.1));
         for attempts in 1.. {
-            let placement = self.placement(key)?;
+            let placement = self.context.placement(key)?;
             let (before, now) = (proposed.configuration.id(), placement.configuration.id());
             // After two changes, a witness may have missed a write quorum while it was no owner.
             let is_next = now.root == before.root && now.number <= before.number + 1;
             let mut notes = Vec::new();
             for (position, owner) in (0..).zip(placement.configuration.owners()) {
                 if witnesses.contains(&owner) {
-                    notes.push(
-                        self.query_note(&query, (&placement, position), options)
-                            .await,
-                    );
+                    notes.push(self.query_note(&query, &placement, position, options).await);
                 }
             }
             let absent = notes.iter().filter(|it| **it == Some(Note::Absent)).count();
             if notes.contains(&Some(Note::Present)) {
                 return Ok(true);
             }
-            if is_next && absent >= usize::from(self.policy.cover_of(placement.owner_count())) {
+            if is_next
+                && absent >= usize::from(self.context.policy.cover_of(placement.owner_count()))
+            {
                 return Ok(false);
             }
             if notes.contains(&Some(Note::Pending)) {
-                self.complete_fence(key, options).await?;
+                self.updates.complete_fence(key, options).await?;
                 if attempts == 1 {
                     continue;
                 }
@@ -69,7 +70,8 @@ impl Coordinator {
                 break;
             }
             if !self
-                .await_reconfiguration(&placement, attempts, options, &Recorder::off(self))
+                .context
+                .await_reconfiguration(&placement, attempts, options, &Recorder::off(&self.context))
                 .await
             {
                 break;
@@ -82,7 +84,8 @@ impl Coordinator {
     async fn query_note(
         &self,
         query: &NoteQuery,
-        (placement, position): (&Placement, u8),
+        placement: &Placement,
+        position: u8,
         options: RequestOptions,
     ) -> Option<Note> {
         let mut tally = ReadTally::new(QuorumRequirement {
@@ -99,6 +102,7 @@ impl Coordinator {
             requests: None,
         }));
         let handle = self
+            .context
             .in_flight
             .begin(exchange, Schedule::until(options.deadline))
             .ok()?;
@@ -114,8 +118,9 @@ impl Coordinator {
             .configuration
             .owners()
             .get(usize::from(position))?;
-        self.transport
-            .submit(owner.node_id, operation, self.clock.now(), true)
+        self.context
+            .transport
+            .submit(owner.node_id, operation, self.context.clock.now(), true)
             .ok()?;
         handle.wait().await;
         let reply = handle.read(|read| read.tally.reply(0))?;

@@ -10,17 +10,16 @@ use std::time::Duration;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, recorder::Recorder},
         explanation::Event,
         placement::Placement,
         quorum::OnNewer,
         read::QuorumResult,
         request::{CommandResult, Consistency, RequestError, RequestOptions, Unavailable},
-        write::written,
+        write::{WriteCoordinator, written},
     },
     key::Key,
-    operation::{Origin, Projection},
+    operation::Origin,
     store::{Body, Record},
     update::NotUpdated,
 };
@@ -36,23 +35,28 @@ pub(super) struct PlainWrite {
     pub(super) progress: Progress,
 }
 
-impl Coordinator {
+impl WriteCoordinator {
     /// Stores a value with its time to live, or a tombstone. If the future is dropped, the write may still be applied.
     pub(in crate::coordinator) async fn write(
         &self,
         key: &Key,
-        (body, ttl): (Body, Option<Duration>),
+        body: Body,
+        ttl: Option<Duration>,
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
-        self.check_logs(key, options)?;
+        self.context.check_logs(key, options)?;
         if !self.writes_once(options) {
-            if self.fences.holds_up(key) && self.is_at_most_once(options) {
-                let queued = self.write_queued(key, (body, ttl), None, options, recorder);
+            if self.context.fences.holds_up(key) && self.is_at_most_once(options) {
+                let queued = self
+                    .updates
+                    .write_queued(key, body, ttl, None, options, recorder);
                 return Ok(written(&Box::pin(queued).await?));
             }
-            let record = self.new_record(body, ttl, self.clock.wall_millis());
-            let result = self.mutate(key, (record, ttl), options, recorder).await;
+            let record = self
+                .context
+                .new_record(body, ttl, self.context.clock.wall_millis());
+            let result = self.mutate(key, record, ttl, options, recorder).await;
             return result.inspect_err(|error| self.fence_after(key, error, options));
         }
         let record = Record {
@@ -60,7 +64,7 @@ impl Coordinator {
             expires_at: None,
             body,
         };
-        let (placement, progress) = (self.placement(key)?, Progress::default());
+        let (placement, progress) = (self.context.placement(key)?, Progress::default());
         let mut write = PlainWrite {
             record,
             ttl,
@@ -77,15 +81,15 @@ impl Coordinator {
     /// Whether plain writes with these options follow the rules of this module. An only owner cannot both refuse and store a
     /// write, so it may restamp it.
     pub(super) fn writes_once(&self, options: RequestOptions) -> bool {
-        self.policy.replication_factor > 1
-            && !self.map.snapshot.is_single_owner_of_all()
+        self.context.policy.replication_factor > 1
+            && !self.context.map.snapshot.is_single_owner_of_all()
             && self.is_at_most_once(options)
     }
 
     /// Whether a plain write must join the queue of its key's updates.
     #[inline]
     pub(super) fn must_queue(&self, key: &Key, options: RequestOptions) -> bool {
-        self.is_busy(key, options.arrived) || self.fences.holds_up(key)
+        self.updates.is_busy(key, options.arrived) || self.context.fences.holds_up(key)
     }
 
     /// Sends the write to the owners once. Stamps it first, unless it has a valid version.
@@ -105,7 +109,8 @@ impl Coordinator {
         let requirement = self.write_requirement(placement, options);
         recorder.attempt();
         recorder.planned(placement, requirement);
-        self.check_reachable(placement, requirement, options)
+        self.context
+            .check_reachable(placement, requirement, options)
             .await?;
         let attempt = RequestAttempt::new(placement, key, options, recorder);
         let mut on_newer = OnNewer::Confirm(Origin::Valid);
@@ -113,17 +118,20 @@ impl Coordinator {
             if self.must_queue(key, options) {
                 return Ok(Step::Queue);
             }
-            if self.staging.large_tree(record).is_none()
-                && self.may_propose(&self.map.snapshot.load(), placement)
+            if self.context.staging.large_tree(record).is_none()
+                && self
+                    .context
+                    .may_propose(&self.context.map.snapshot.load(), placement)
             {
                 on_newer = OnNewer::Propose;
             } else if let Some(step) = Box::pin(self.read_versions(attempt)).await? {
                 return Ok(step);
             }
-            record.version = self.next_version();
+            record.version = self.context.next_version();
             record.expires_at = ttl.map(|ttl| record.version.expiry(ttl));
         }
         let result = self
+            .context
             .attempt_write(attempt, requirement, on_newer, record)
             .await?;
         progress.after(&result, requirement, record.body == Body::Tombstone)
@@ -138,14 +146,14 @@ impl Coordinator {
             consistency: Consistency::Quorum,
             ..attempt.options
         };
-        let requirement = self.requirement(attempt.placement, options, self.policy.read_quorum);
-        self.hedges.earn(1);
-        match self
-            .query_owners(attempt, Projection::Version, requirement)
-            .await
-        {
+        let requirement =
+            self.context
+                .requirement(attempt.placement, options, self.context.policy.read_quorum);
+        match self.reads.query_versions(attempt, requirement).await {
             Ok(QuorumResult::Answered(replies)) => {
-                let above = self.version_above(replies.newest.version().unwrap_or_default());
+                let above = self
+                    .context
+                    .version_above(replies.newest.version().unwrap_or_default());
                 above.map(|_| None).ok_or(NotUpdated::Late.into())
             }
             Ok(QuorumResult::Reconfigured) => Ok(Some(Step::AwaitOwners)),
@@ -195,28 +203,37 @@ impl Coordinator {
                 Step::Done => return Ok(write.progress.result(write.record.version)),
                 Step::Queue | Step::QueueBehindTransaction => {
                     if step == Step::QueueBehindTransaction {
-                        self.await_transaction(&mut waits, &mut options).await;
+                        self.context
+                            .await_transaction(&mut waits, &mut options)
+                            .await;
                     }
                     return self.continue_as_update(key, write, options, recorder).await;
                 }
                 Step::Restamp(refusal) => {
                     recorder.note(Event::Restamped);
-                    let above = self.version_above(refusal);
+                    let above = self.context.version_above(refusal);
                     above.inspect(|it| write.record.version = *it).is_some()
                 }
                 Step::AwaitOwners => {
-                    self.await_reconfiguration(&write.placement, attempts, options, recorder)
+                    self.context
+                        .await_reconfiguration(&write.placement, attempts, options, recorder)
                         .await
                 }
-                Step::AwaitTransaction => self.await_transaction(&mut waits, &mut options).await,
-                Step::AwaitTombstoneRoom => self.await_tombstone_room(options.deadline).await,
+                Step::AwaitTransaction => {
+                    self.context
+                        .await_transaction(&mut waits, &mut options)
+                        .await
+                }
+                Step::AwaitTombstoneRoom => {
+                    self.context.await_tombstone_room(options.deadline).await
+                }
             };
             if !has_time {
                 return Err(write
                     .progress
                     .timeout_of(step, self.write_requirement(&write.placement, options)));
             }
-            write.placement = self.placement(key)?;
+            write.placement = self.context.placement(key)?;
             step = self.attempt_plain(key, write, options, recorder).await?;
         }
     }
@@ -228,13 +245,14 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
-        self.note_contended(key);
-        self.metrics.writes_queued.inc();
+        self.updates.note_contended(key);
+        self.context.metrics.writes_queued.inc();
         let (version, options) = (write.record.version, options.for_update());
         let queue = |continues| {
-            self.write_queued(
+            self.updates.write_queued(
                 key,
-                (write.record.body.clone(), write.ttl),
+                write.record.body.clone(),
+                write.ttl,
                 continues,
                 options,
                 recorder,
@@ -247,7 +265,7 @@ impl Coordinator {
         // This write or a higher one has taken effect. The higher one may be earlier, unless this version is valid.
         if let Some(witnesses) = write.progress.witnesses()
             && !self
-                .is_noted(key, version, (&write.placement, witnesses), options)
+                .is_noted(key, version, &write.placement, witnesses, options)
                 .await?
         {
             return Ok(written(&queue(None).await?));

@@ -5,13 +5,12 @@ use std::{sync::Arc, time::Duration};
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, recorder::Recorder},
         explanation::Event,
         placement::Placement,
         quorum::{OnNewer, QuorumRequirement, WriteOutcome},
         request::{CommandResult, RequestError, RequestOptions, Unavailable},
-        write::{unacknowledged, written},
+        write::{WriteCoordinator, unacknowledged, written},
     },
     key::Key,
     operation::Substitute,
@@ -24,13 +23,14 @@ use crate::{
 /// the write is executed as an atomic update (see `update::queue`).
 const RESTAMPS_MAX: u32 = 4;
 
-impl Coordinator {
+impl WriteCoordinator {
     /// Stores a value with its time to live, or a tombstone, and restamps it if an owner has a newer version. This is only
     /// for writes to which `once` does not apply. They can take effect twice, unless [`Self::is_at_most_once`].
     pub(super) async fn mutate(
         &self,
         key: &Key,
-        (mut record, ttl): (Record, Option<Duration>),
+        mut record: Record,
+        ttl: Option<Duration>,
         mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
@@ -50,7 +50,9 @@ impl Coordinator {
                 ..RequestAttempt::new(&placement, key, options, recorder)
             };
             let on_newer = self.restamping(&placement, options);
-            let written = self.attempt_write(attempt, requirement, on_newer, &record);
+            let written = self
+                .context
+                .attempt_write(attempt, requirement, on_newer, &record);
             let result = match written.await {
                 Ok(result) => result,
                 Err(unavailable) => {
@@ -78,7 +80,7 @@ impl Coordinator {
                 }
                 Some(WriteOutcome::Superseded { by }) => {
                     restamps += 1;
-                    self.note_contended(key);
+                    self.updates.note_contended(key);
                     if restamps % (RESTAMPS_MAX + 1) == 0 {
                         // Boxed because it is rare: it would enlarge the future of every write.
                         let body = record.body.clone();
@@ -102,14 +104,14 @@ impl Coordinator {
                         }
                     }
                     recorder.note(Event::Restamped);
-                    let above = self.version_above(by);
+                    let above = self.context.version_above(by);
                     let above =
                         above.ok_or_else(|| unacknowledged(may_be_applied, stored, requirement))?;
                     substitute = self.restamp(attempt, &mut record, above);
                 }
                 // Boxed because it is rare: it would enlarge the future of every write.
                 Some(WriteOutcome::Reconfigured)
-                    if Box::pin(self.await_reconfiguration(
+                    if Box::pin(self.context.await_reconfiguration(
                         &placement,
                         attempts,
                         options.for_transfer(record.payload_bytes()),
@@ -117,7 +119,7 @@ impl Coordinator {
                     ))
                     .await => {}
                 Some(WriteOutcome::Hopeless) if result.is_leased => {
-                    if !Box::pin(self.await_transaction(&mut waits, &mut options)).await {
+                    if !Box::pin(self.context.await_transaction(&mut waits, &mut options)).await {
                         return Err(not_attempted(
                             NotUpdated::Late.into(),
                             may_be_applied,
@@ -132,8 +134,8 @@ impl Coordinator {
                 Some(WriteOutcome::Hopeless)
                     if result.is_out_of_memory && record.body == Body::Tombstone =>
                 {
-                    if Box::pin(self.await_tombstone_room(options.deadline)).await {
-                        record.version = self.next_version();
+                    if Box::pin(self.context.await_tombstone_room(options.deadline)).await {
+                        record.version = self.context.next_version();
                     } else if may_be_applied {
                         return Err(unacknowledged(may_be_applied, stored, requirement));
                     } else {
@@ -170,12 +172,14 @@ impl Coordinator {
         recorder: &Recorder<'_>,
     ) -> Result<Option<CommandResult>, RequestError> {
         match self
-            .write_queued(key, (body, ttl), None, options, recorder)
+            .updates
+            .write_queued(key, body, ttl, None, options, recorder)
             .await
         {
             Ok(outcome) => Ok(Some(written(&outcome))),
             Err(RequestError::Unknown { .. })
-                if self.clock.monotonic() < options.deadline && !self.is_at_most_once(options) =>
+                if self.context.clock.monotonic() < options.deadline
+                    && !self.is_at_most_once(options) =>
             {
                 Ok(None)
             }
@@ -189,10 +193,11 @@ impl Coordinator {
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<(Placement, QuorumRequirement), Unavailable> {
-        let placement = self.placement(key)?;
+        let placement = self.context.placement(key)?;
         let requirement = self.write_requirement(&placement, options);
         recorder.planned(&placement, requirement);
-        self.check_reachable(&placement, requirement, options)
+        self.context
+            .check_reachable(&placement, requirement, options)
             .await?;
         Ok((placement, requirement))
     }
@@ -205,9 +210,13 @@ impl Coordinator {
         record: &mut Record,
         version: Version,
     ) -> Option<Arc<Substitute>> {
-        let base = self.staging.large_tree(record).map(|_| record.clone());
+        let base = self
+            .context
+            .staging
+            .large_tree(record)
+            .map(|_| record.clone());
         record.version = version;
-        self.patch(attempt, &base?, record)
+        self.context.patch(attempt, &base?, record)
     }
 }
 

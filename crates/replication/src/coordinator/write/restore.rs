@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use crate::{
     coordinator::{
-        Coordinator,
         context::{RequestAttempt, recorder::Recorder},
         quorum::WriteOutcome,
         read::ReadPlan,
         request::{Consistency, Detail, RequestOptions},
+        write::WriteCoordinator,
     },
     key::Key,
     operation::Projection,
@@ -19,17 +19,16 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// A younger value is not restored, because its write may still be on its way to the owner.
 const AGE_MIN_MILLIS: u64 = 1000;
 
-impl Coordinator {
-    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
-    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
-    pub async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
+impl WriteCoordinator {
+    /// Stores this node's value of a key on all owners, if a read of all owners returns it.
+    pub(in crate::coordinator) async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
         let key = &key;
-        let record = self.store.held_value(key, None)?;
-        let is_young = record.version.stamp.millis() + AGE_MIN_MILLIS > self.now_millis();
+        let record = self.context.store.held_value(key, None)?;
+        let is_young = record.version.stamp.millis() + AGE_MIN_MILLIS > self.context.now_millis();
         if is_young && lacking == Lacking::ValueAndGhost {
             return None;
         }
-        let (arrived, recorder) = (self.clock.monotonic(), Recorder::off(self));
+        let (arrived, recorder) = (self.context.clock.monotonic(), Recorder::off(&self.context));
         let options = RequestOptions {
             consistency: Consistency::All,
             detail: Detail::WithoutAccess,
@@ -37,19 +36,23 @@ impl Coordinator {
                 .for_transfer(record.payload_bytes())
         };
         let read = self
+            .reads
             .read(key, ReadPlan::of(Projection::Version), options, &recorder)
             .await;
         read.ok()
             .filter(|it| it.found && it.version == Some(record.version))?;
-        let (placement, reference) = (self.placement(key).ok()?, self.own_reference(&record));
+        let (placement, reference) = (
+            self.context.placement(key).ok()?,
+            self.context.own_reference(&record),
+        );
         let attempt = RequestAttempt {
             substitute: reference.as_ref(),
             ..RequestAttempt::new(&placement, key, options, &recorder)
         };
-        match (self.write_back(attempt, &record).await?, lacking) {
+        match (self.context.write_back(attempt, &record).await?, lacking) {
             (WriteOutcome::Acknowledged, _) => Some(()),
             (WriteOutcome::Superseded { .. }, Lacking::ValueAndGhost) => {
-                self.settle(key, options).await.ok().map(drop)
+                self.updates.settle(key, options).await.ok().map(drop)
             }
             _ => None,
         }
