@@ -5,11 +5,13 @@
 //! - `batch`: updates of different keys that are proposed together. `batch_accepts`: their shared exchange.
 //! - `forwarding`: lets another node execute the updates of a contended key.
 //! - `settle`: empty updates that decide earlier writes with an unknown outcome.
+//! - `direct`: updates of transactions, which bypass the queue.
 //! - `leases`: renews and ends leases and reservations.
 
 pub(super) mod accept;
 mod batch;
 mod batch_accepts;
+mod direct;
 mod forwarding;
 mod leases;
 mod proposals;

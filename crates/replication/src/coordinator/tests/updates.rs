@@ -341,3 +341,19 @@ async fn proposals_and_both_rounds_are_deferrable_for_the_owner_beyond_the_quoru
     world.add_in_rounds().await.unwrap();
     assert_eq!(deferrable(), [NODES[2], NODES[2]]);
 }
+
+#[tokio::test]
+async fn a_repeated_update_completes_on_an_outdated_owner_while_a_peer_is_silent() {
+    let world = TestCluster::new();
+    let version = world.coordinator.context.next_version();
+    world.put(1, Record::of_content(version, Some((text("missed"), None))));
+    world.set_behaviour(2, Behaviour::Silent);
+    let update = Update {
+        change: Change::Set(text("new")),
+        ..Update::KEEP
+    };
+    let (key, updates) = (key(), &world.coordinator.updates);
+    let repeated = updates.repeat_update(&key, update, world.options(5_000));
+    assert!(world.run(repeated).await.unwrap().found);
+    assert_eq!(world.value().await, "new");
+}

@@ -28,7 +28,7 @@ use crate::{
     ring::slot_snapshot::SlotSnapshot,
     store::Lookup,
     sync::{Mutex, lock},
-    update::{Change, Condition, Expiry, NotUpdated, Update, UpdateError, UpdateOutcome},
+    update::{Change, Condition, Expiry, Update, UpdateError},
 };
 
 /// Maximum number of transactions that this node commits at a time. Each needs a decision record.
@@ -249,36 +249,11 @@ impl TransactionCoordinator {
             expiry: Expiry::Replace(Some(records.life)),
             ..store_decision(Condition::Always, id, false)
         };
-        self.repeat_update(&key, update, RequestOptions::quorum(now, now + timeout))
+        self.updates
+            .repeat_update(&key, update, RequestOptions::quorum(now, now + timeout))
             .await?;
         self.context.metrics.decision_records_created.inc();
         Ok((location, IdleRecord { id, root }))
-    }
-
-    /// Executes an update that does no harm if it is applied twice, without the key's queue.
-    pub(super) async fn repeat_update(
-        &self,
-        key: &Key,
-        update: Update,
-        options: RequestOptions,
-    ) -> Result<UpdateOutcome, UpdateError> {
-        loop {
-            match self
-                .updates
-                .update_directly(key, update.clone(), options, None, None)
-                .await
-            {
-                Err(
-                    UpdateError::Unknown { .. }
-                    | UpdateError::NotApplied(NotUpdated::Leased | NotUpdated::Contended { .. }),
-                ) => {}
-                result => return result,
-            }
-            if self.context.clock.monotonic() >= options.deadline {
-                return Err(UpdateError::NotApplied(NotUpdated::Late));
-            }
-            self.context.clock.sleep(RETRY_PAUSE).await;
-        }
     }
 
     /// Returns the outcome of a transaction. If it has none yet, commits or aborts it first.

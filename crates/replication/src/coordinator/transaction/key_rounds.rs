@@ -17,7 +17,7 @@ use crate::{
     operation::{Lease, Projection, Substitute},
     receipts::ReceiptList,
     store::{Holder, Record, lease_times::LEASE_PAUSE},
-    update::{NotUpdated, Update, UpdateError},
+    update::{NotUpdated, UpdateError},
     version::Version,
 };
 
@@ -237,11 +237,10 @@ impl DistributedTransaction<'_> {
 
     /// Settles a key under the transaction's lease. This resolves its intent by the decision record, if it has one.
     pub(super) async fn settle(&self, key: &Key) -> Result<(), Setback> {
-        match Box::pin(self.coordinator.updates.update_directly(
+        match Box::pin(self.coordinator.updates.settle_leased(
             key,
-            Update::KEEP,
             self.round_options(),
-            Some(&self.claiming_lease()),
+            &self.claiming_lease(),
             self.trace(),
         ))
         .await

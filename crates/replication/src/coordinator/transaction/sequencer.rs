@@ -192,6 +192,7 @@ impl TransactionCoordinator {
         };
         let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
         let outcome = self
+            .updates
             .repeat_update(&id.decision_key(), update, options)
             .await?;
         let value = Value::Flat {

@@ -28,7 +28,7 @@ use crate::{
         read::{ReadPlan, ReadSummary, SettlePolicy},
         request::{
             CommandResult, Consistency, OUT_OF_MEMORY, PROMPT_RECORD, RequestError, RequestOptions,
-            UNKNOWN, Unavailable,
+            Unavailable,
         },
         update::{
             UpdateCoordinator,
@@ -140,36 +140,8 @@ impl UpdateCoordinator {
         }
     }
 
-    /// Executes an update without the key's queue and without a receipt. `lease` is set for the update of a transaction.
-    pub(in crate::coordinator) async fn update_directly(
-        &self,
-        key: &Key,
-        update: Update,
-        options: RequestOptions,
-        lease: Option<&Lease>,
-        trace: Option<&Arc<SpanScope>>,
-    ) -> Result<UpdateOutcome, UpdateError> {
-        let mut requests = [UpdateRequest {
-            updates: vec![options.queued(update)],
-            ..UpdateRequest::default()
-        }];
-        let ended = self
-            .repeat_rounds(
-                key,
-                &mut requests,
-                options,
-                Tries::UntilDeadline,
-                lease,
-                trace,
-            )
-            .await;
-        let [request] = requests;
-        let result = request.results.and_then(|mut it| it.pop());
-        result.unwrap_or_else(|| ended.and(Err(UNKNOWN)))
-    }
-
     /// Tries both rounds until all requests have ended. An error applies to those that are still open.
-    async fn repeat_rounds(
+    pub(super) async fn repeat_rounds(
         &self,
         key: &Key,
         requests: &mut [UpdateRequest],
