@@ -1,8 +1,8 @@
 //! Maps the environment variables of OpenTelemetry to fields of `telemetry.traces`. These variables override the
 //! configuration file. `SHARD_CACHE_*` variables and flags override them in turn, because they are more specific.
 //!
-//! The OpenTelemetry specification defines these variables in "Environment Variable Specification". The exporter itself
-//! reads those with headers, because they may contain secrets.
+//! The OpenTelemetry specification defines these variables in "Environment Variable Specification". The OTLP library
+//! itself reads the other `OTEL_EXPORTER_OTLP_*` variables, such as headers and compression.
 
 use std::collections::BTreeMap;
 

@@ -9,11 +9,13 @@
 //! - `span`: spans in progress.
 //! - `queue`: a bounded queue of finished spans.
 //! - `exporter`: sends finished spans to the collector, on its own thread.
-//! - `collector`: the connection to the collector.
+//! - `connector`: connects to the collector.
+//! - `rejected`: counts the spans that the collector rejects.
 
-mod collector;
+mod connector;
 mod exporter;
 mod queue;
+mod rejected;
 mod sampling;
 mod span;
 

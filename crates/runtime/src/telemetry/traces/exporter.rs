@@ -5,12 +5,19 @@
 
 use std::{sync::Arc, thread, time::Duration};
 
-use opentelemetry_sdk::{Resource, trace::SpanData};
+use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig as _, WithTonicConfig as _};
+use opentelemetry_sdk::{
+    Resource,
+    error::OTelSdkError,
+    trace::{SpanData, SpanExporter as _},
+};
 use thiserror::Error;
 use tokio::{runtime, sync::oneshot};
 use tokio_util::sync::CancellationToken;
+use tonic::transport::Endpoint;
+use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{KeyValue, collector::Collector, queue::SpanQueue};
+use super::{KeyValue, connector::Connector, queue::SpanQueue, rejected};
 use crate::{
     clock::{Clock, Monotonic},
     config::redact_url,
@@ -37,6 +44,9 @@ pub struct ExporterSettings {
 pub enum ExporterError {
     #[error("the thread of the span exporter could not be started: {0}")]
     Thread(#[from] std::io::Error),
+    /// A setting of the exporter, or an environment variable that the OTLP library reads, is invalid.
+    #[error("the settings of the span exporter are invalid: {0}")]
+    Settings(#[from] opentelemetry_otlp::ExporterBuildError),
     #[error("the endpoint of the span exporter is invalid: {0}")]
     Endpoint(#[from] tonic::transport::Error),
 }
@@ -61,20 +71,17 @@ impl Exporter {
         let runtime = runtime::Builder::new_current_thread()
             .enable_all()
             .build()?;
-        let resource = Resource::builder_empty().with_attributes(settings.resource.clone());
-        let collector = {
+        let subscriber = rejected::subscriber(Arc::clone(&queue));
+        let exporter = {
             // The gRPC channel has to be created inside its runtime.
             let _entered = runtime.enter();
-            Collector::new(
-                settings.endpoint.clone(),
-                settings.export_timeout,
-                &resource.build(),
-            )?
+            tracing::dispatcher::with_default(&subscriber, || build(&settings))?
         };
         let stop = CancellationToken::new();
         let (end, ended) = oneshot::channel();
         let work = ExportTask {
-            collector,
+            exporter,
+            subscriber,
             queue,
             clock,
             settings,
@@ -114,8 +121,26 @@ impl Drop for Exporter {
     }
 }
 
+fn build(settings: &ExporterSettings) -> Result<SpanExporter, ExporterError> {
+    let endpoint =
+        Endpoint::from_shared(settings.endpoint.clone())?.timeout(settings.export_timeout);
+    let mut exporter = SpanExporter::builder()
+        .with_tonic()
+        .with_channel(endpoint.connect_with_connector_lazy(Connector))
+        .with_timeout(settings.export_timeout)
+        // Without retries, a failed batch is dropped and counted. Retries would only fill the queue, so that newer
+        // spans are dropped instead.
+        .with_retry_policy(RetryPolicy::disabled())
+        .build()?;
+    let resource = Resource::builder_empty().with_attributes(settings.resource.clone());
+    exporter.set_resource(&resource.build());
+    Ok(exporter)
+}
+
 struct ExportTask {
-    collector: Collector,
+    exporter: SpanExporter,
+    /// Receives the log events of `exporter`.
+    subscriber: Dispatch,
     queue: Arc<SpanQueue>,
     clock: Arc<dyn Clock>,
     settings: ExporterSettings,
@@ -151,7 +176,7 @@ impl ExportTask {
                 return;
             }
             match self.export(batch).await {
-                Ok(rejected) => self.note_success(rejected),
+                Ok(()) => self.note_success(),
                 Err(reason) => {
                     self.queue.lost(count);
                     self.note_failure(count, &reason);
@@ -164,18 +189,24 @@ impl ExportTask {
         }
     }
 
-    /// Returns the number of spans that the collector has rejected.
-    async fn export(&self, batch: Vec<SpanData>) -> Result<usize, String> {
-        // The timeout of the gRPC channel does not include connecting, so this function applies its own timeout to the
+    async fn export(&self, batch: Vec<SpanData>) -> Result<(), String> {
+        // The timeout of the OTLP library does not include connecting, so this function applies its own timeout to the
         // whole export.
         let limit = if self.stop.is_cancelled() {
             self.settings.export_timeout.min(FLUSH_TIMEOUT)
         } else {
             self.settings.export_timeout
         };
+        let export = self
+            .exporter
+            .export(batch)
+            .with_subscriber(self.subscriber.clone());
         tokio::select! {
             biased;
-            exported = self.collector.export(batch) => exported,
+            exported = export => exported.map_err(|error| match error {
+                OTelSdkError::Timeout(after) => format!("no answer within {after:?}"),
+                other => other.to_string(),
+            }),
             () = self.clock.sleep(limit) => Err(format!("no answer within {limit:?}")),
         }
     }
@@ -192,11 +223,7 @@ impl ExportTask {
         self.failing = Some(if is_due { (now, 0) } else { (last, lost) });
     }
 
-    fn note_success(&mut self, rejected: usize) {
-        if rejected > 0 {
-            self.queue.lost(rejected);
-            tracing::debug!(rejected, "the collector rejected spans");
-        }
+    fn note_success(&mut self) {
         if self.failing.take().is_some() {
             tracing::info!("spans are exported again");
         }
