@@ -8,6 +8,12 @@ const FORMAT_1: &str = concat!(
     "/tests/blackbox/data_directory/format-1"
 );
 
+/// Written by the node of 1.0.0 with `cluster.key_hash: redis`. It has the same keys as [`FORMAT_1`]. Never change it.
+const FORMAT_5: &str = concat!(
+    env!("CARGO_MANIFEST_DIR"),
+    "/tests/blackbox/data_directory/format-5"
+);
+
 /// Reads with their replies.
 const CONTENTS: [(&str, &str); 12] = [
     ("GET text", "$5\r\nhello"),
@@ -34,15 +40,16 @@ async fn assert_contents(node: &NodeProcess) -> Connection {
     connection
 }
 
-#[tokio::test]
-async fn format_version_1_opens_whole_and_its_collections_become_trees() {
+/// Opens a copy of a directory, changes its collections, and opens it again after a crash.
+async fn assert_opens_whole(directory: &str, key_hash: &str) {
     let scratch = Scratch::new();
     fs::create_dir_all(&scratch.0).expect("a new directory");
-    copy(Path::new(FORMAT_1), &scratch.of("released"));
+    copy(Path::new(directory), &scratch.of("released"));
     let launch = || {
         scratch
             .launch("released", "released", 1)
             .setting("cluster.slots", 8)
+            .setting("cluster.key_hash", key_hash)
     };
     let cluster = Cluster::launch([launch()]).await;
     let changes = "HSET hash new 1\r\nHDEL hash new\r\nSADD set new\r\nSREM set new\r\nZADD zset 5 new\r\nZREM zset new\r\n";
@@ -53,4 +60,14 @@ async fn format_version_1_opens_whole_and_its_collections_become_trees() {
         .await;
     drop(cluster);
     assert_contents(&Cluster::launch([launch()]).await[0]).await;
+}
+
+#[tokio::test]
+async fn format_version_1_opens_whole_and_its_collections_become_trees() {
+    assert_opens_whole(FORMAT_1, "xxh3").await;
+}
+
+#[tokio::test]
+async fn format_version_5_opens_whole() {
+    assert_opens_whole(FORMAT_5, "redis").await;
 }
