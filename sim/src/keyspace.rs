@@ -415,7 +415,7 @@ async fn execute(
                     value: value.clone(),
                     ttl,
                 });
-                let mut results = coordinator.set_batch(&sets, options).await;
+                let mut results = coordinator.writes.set_batch(&sets, options).await;
                 let result = results.pop().transpose()?;
                 return result
                     .map(|_| DatabaseReply::Done)

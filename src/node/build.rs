@@ -141,8 +141,10 @@ impl Node {
         let copier =
             |settle| Copier::new(context(), config.repair.bytes_per_second_max as u64, settle);
         let coordinator = Arc::clone(&status.coordinator);
-        let settle =
-            move |key| -> BoxFuture<bool> { Box::pin(Arc::clone(&coordinator).settle_on_all(key)) };
+        let settle = move |key| -> BoxFuture<bool> {
+            let coordinator = Arc::clone(&coordinator);
+            Box::pin(async move { coordinator.updates.settle_on_all(key).await })
+        };
         let repair = Repair::new(
             context(),
             Arc::clone(&status.slots),
@@ -156,7 +158,8 @@ impl Node {
         spawn("marks", Box::pin(marks.run()));
         let files = Arc::clone(status).watch_security_files();
         spawn("security files", Box::pin(files));
-        let settled = Arc::clone(&status.coordinator).settle_abandoned_keys();
+        let coordinator = Arc::clone(&status.coordinator);
+        let settled = async move { coordinator.transactions.settle_abandoned_keys().await };
         spawn("abandoned keys", Box::pin(settled));
         let (
             slots,
@@ -173,7 +176,7 @@ impl Node {
             Arc::new(move |slot| slots.checkpoint(slot)),
         );
         if config.server.resp.reads == config::Reads::Local {
-            status.coordinator.begin_local_reads();
+            status.coordinator.fast_path.begin_local_reads();
         }
         spawn("duplicates", Box::pin(duplicates.run()));
         spawn("ring controller", Box::pin(ring_controller.run(targets)));

@@ -19,7 +19,7 @@
 //! 6. `single_owner`: requests for keys that only this node owns, and local reads.
 //! 7. `transaction`: atomic changes of several keys.
 //!
-//! `api` passes calls on to the parts. The other files beside the folders import no folder:
+//! `api` shows the context to other modules. The other files beside the folders import no folder:
 //!
 //! - `request`: requests and their results, independent of the client protocol.
 //! - `explanation`: a report on how a request was executed, for clients that ask for one.
@@ -88,14 +88,14 @@ pub use transaction::sequencer::{ForwardOutcome, ReceivedForward};
 pub use update::queue::UpdateLimits;
 pub use write::batch::Set;
 
-/// Executes clients' requests. It passes each one to the part for its kind.
+/// Executes clients' requests. It passes each one to the part for its kind. Batches and transactions call their part directly.
 pub struct Coordinator {
     context: Arc<CoordinatorContext>,
-    reads: Arc<ReadCoordinator>,
-    updates: Arc<UpdateCoordinator>,
-    writes: WriteCoordinator,
-    fast_path: Arc<FastPath>,
-    transactions: Arc<TransactionCoordinator>,
+    pub reads: Arc<ReadCoordinator>,
+    pub updates: Arc<UpdateCoordinator>,
+    pub writes: WriteCoordinator,
+    pub fast_path: Arc<FastPath>,
+    pub transactions: Arc<TransactionCoordinator>,
 }
 
 impl Coordinator {

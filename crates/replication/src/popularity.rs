@@ -69,7 +69,7 @@ async fn restore_all(
                 context
                     .store
                     .key_of(count)
-                    .map(|key| coordinator.restore(key, lacking)),
+                    .map(|key| coordinator.writes.restore(key, lacking)),
             );
         }
         let restored = join_all(restores).await.into_iter().flatten().count();

@@ -53,7 +53,7 @@ impl RequestGuard {
         };
         let mut recorder = Recorder::begin(self, api, op, arrived, keys.len() as u64, None);
         let epoch = self.wal.epoch();
-        let reads = pin!(self.coordinator.read_batch(op, keys, options));
+        let reads = pin!(self.coordinator.reads.read_batch(op, keys, options));
         let (mut results, needed) = logged::run(&self.wal, op, reads).await;
         if !self.wal.is_written(needed) {
             self.write_log().await;
@@ -88,7 +88,7 @@ impl RequestGuard {
         !tracing::enabled!(tracing::Level::DEBUG)
             && !self.wal.is_behind()
             && !self.has_events()
-            && self.coordinator.may_batch(arrived)
+            && self.coordinator.writes.may_batch(arrived)
     }
 
     /// Executes updates of different keys for Redis clients, and returns the results in order. `None` if the node cannot admit
@@ -112,7 +112,11 @@ impl RequestGuard {
             None,
         );
         let epoch = self.wal.epoch();
-        let updates = pin!(self.coordinator.update_batch(keys, updates, options));
+        let updates = pin!(
+            self.coordinator
+                .updates
+                .update_batch(keys, updates, options)
+        );
         let (mut results, needed) = logged::run(&self.wal, Op::Update, updates).await;
         if !self.wal.is_written(needed) {
             self.write_log().await;
@@ -148,7 +152,7 @@ impl RequestGuard {
         let count = sets.len() as u64;
         let mut recorder = Recorder::begin(self, api, Op::Set, arrived, count, None);
         let epoch = self.wal.epoch();
-        let batch = pin!(self.coordinator.set_batch(sets, options));
+        let batch = pin!(self.coordinator.writes.set_batch(sets, options));
         let (mut results, needed) = logged::run(&self.wal, Op::Set, batch).await;
         if !self.wal.is_written(needed) {
             self.write_log().await;

@@ -50,7 +50,7 @@ impl RequestGuard {
             return None;
         }
         self.begin(api, arrived, |options| {
-            self.coordinator.single_owner(first, options)
+            self.coordinator.fast_path.single_owner(first, options)
         })
     }
 
@@ -62,7 +62,7 @@ impl RequestGuard {
         first: &Key,
     ) -> Option<SingleOwnerRequests<'_>> {
         self.begin(api, arrived, |options| {
-            self.coordinator.local_reader(first, options)
+            self.coordinator.fast_path.local_reader(first, options)
         })
     }
 

@@ -173,6 +173,7 @@ impl Blocked {
             .port
             .guard
             .coordinator
+            .transactions
             .own_copies()
             .and_then(|it| it.read(&keys[0], Need::Presence).ok()?);
         copy.and_then(|it| it.1).is_some_and(|hit| {

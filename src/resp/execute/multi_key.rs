@@ -210,6 +210,7 @@ impl Requests {
             is_unchanged = is_unchanged
                 && guard
                     .coordinator
+                    .transactions
                     .are_unchanged(keys, states, deadline)
                     .await;
         }

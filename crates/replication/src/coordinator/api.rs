@@ -1,185 +1,19 @@
-//! The methods of [`Coordinator`] that only pass a call on to one of its parts.
+//! The methods of [`Coordinator`] that show its shared context to other modules.
 
-use std::{sync::Arc, time::Duration};
+use std::time::Duration;
 
-use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
-    coordinator::{
-        Coordinator, HotKey, Unavailable,
-        read::batch::BatchedRead,
-        request::{CommandResult, RequestError, RequestOptions},
-        settings::Policy,
-        single_owner::SingleOwner,
-        transaction::{
-            DistributedTransaction, OwnCopies, TransactionOptions,
-            sequencer::{ForwardOutcome, ReceivedForward},
-        },
-        write::batch::Set,
-    },
+    coordinator::{Coordinator, HotKey, Unavailable, request::RequestError, settings::Policy},
     key::{Key, Slot},
-    store::Lacking,
-    telemetry::{Op, traces::SpanScope},
-    update::{Change, Condition, ValueLimits},
-    version::Version,
+    telemetry::Op,
+    update::ValueLimits,
     workers::Workers,
 };
 
 impl Coordinator {
-    /// Executes `Op::Get` or `Op::Exists` for at most `BATCH_KEYS_MAX` keys, and returns the results in order. The reads
-    /// that have a result count as requests in metrics. It is safe to drop the future at any time.
-    pub fn read_batch(
-        &self,
-        op: Op,
-        keys: &[Key],
-        options: RequestOptions,
-    ) -> impl Future<Output = Vec<BatchedRead>> {
-        self.reads.read_batch(op, keys, options)
-    }
-
-    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
-    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
-    pub fn restore(&self, key: Key, lacking: Lacking) -> impl Future<Output = Option<()>> {
-        self.writes.restore(key, lacking)
-    }
-
-    /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
-    /// a batch with failures, and while a log fails.
-    pub fn may_batch(&self, arrived: Monotonic) -> bool {
-        self.writes.may_batch(arrived)
-    }
-
-    /// Executes at most `BATCH_KEYS_MAX` Sets of different keys. Returns their results in order. If the future is
-    /// dropped, any of them may still be applied.
-    pub fn set_batch(
-        &self,
-        sets: &[Set],
-        options: RequestOptions,
-    ) -> impl Future<Output = Vec<Result<CommandResult, RequestError>>> {
-        self.writes.set_batch(sets, options)
-    }
-
-    /// Executes at most `BATCH_KEYS_MAX` updates of different keys, which keep their expiries. Returns their results in order.
-    /// If the future is dropped, any of them may still be applied.
-    pub fn update_batch(
-        &self,
-        keys: &[Key],
-        updates: impl Iterator<Item = (Condition, Change)>,
-        options: RequestOptions,
-    ) -> impl Future<Output = Vec<Result<CommandResult, RequestError>>> {
-        self.updates.update_batch(keys, updates, options)
-    }
-
-    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
-    /// be able to tell that the value is current, and would delete it.
-    ///
-    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
-    /// and settling would store it again.
-    pub async fn settle_on_all(self: Arc<Self>, key: Key) -> bool {
-        self.updates.settle_on_all(key).await
-    }
-
-    /// Waits until this node's updates of these keys have ended, at most for `IDLE_WAIT_MAX`.
-    pub fn await_updates<'a>(
-        &self,
-        keys: impl Iterator<Item = &'a Key>,
-    ) -> impl Future<Output = ()> {
-        self.updates.await_updates(keys)
-    }
-
-    /// Begins an attempt of a transaction.
-    #[must_use]
-    pub fn begin_transaction(
-        &self,
-        options: TransactionOptions,
-        trace: Option<Arc<SpanScope>>,
-    ) -> DistributedTransaction<'_> {
-        self.transactions.begin_transaction(options, trace)
-    }
-
-    /// Counts a transaction as waiting until the result is dropped.
-    #[must_use]
-    pub fn count_waiting(&self) -> Arc<()> {
-        self.transactions.count_waiting()
-    }
-
-    /// Lets this node be the sequencer.
-    pub fn set_transaction_executor(
-        &self,
-        executor: impl Fn(ReceivedForward) -> bool + Send + Sync + 'static,
-    ) {
-        self.transactions.set_transaction_executor(executor);
-    }
-
-    /// Lets the sequencer execute transactions at most once. Fences them if it has not answered after `patience`. `timeout` is
-    /// that of each update of the reply record. A fence also waits for the lease that a failed sequencer may have left.
-    ///
-    /// # Errors
-    /// The reply record could not be created, and nothing was sent.
-    pub fn forward_transactions(
-        &self,
-        sequencer: NodeId,
-        payload: Bytes,
-        patience: Duration,
-        timeout: Duration,
-        trace: Option<&Arc<SpanScope>>,
-    ) -> impl Future<Output = Result<ForwardOutcome, RequestError>> {
-        self.transactions
-            .forward_transactions(sequencer, payload, patience, timeout, trace)
-    }
-
-    /// Returns the outcome of a forward to its origin.
-    pub fn answer_forward(&self, forward: &ReceivedForward, outcome: ForwardOutcome) {
-        self.transactions.answer_forward(forward, outcome);
-    }
-
-    /// Waits until a write quorum has the values of all transactions to which this node has replied. Until then, counts and scans
-    /// can take an intent for a value.
-    pub fn await_resolutions(&self) -> impl Future<Output = ()> {
-        self.transactions.await_resolutions()
-    }
-
-    /// Whether keys still have the newest versions and the presence of values that quorum reads have found.
-    pub fn are_unchanged(
-        &self,
-        keys: &[Key],
-        states: &[(Option<Version>, bool)],
-        deadline: Monotonic,
-    ) -> impl Future<Output = bool> {
-        self.transactions.are_unchanged(keys, states, deadline)
-    }
-
-    /// Settles keys with old promises or intents, because their coordinators have probably failed, and completes fences.
-    /// Runs until the node stops.
-    pub async fn settle_abandoned_keys(self: Arc<Self>) {
-        self.transactions.settle_abandoned_keys().await;
-    }
-
-    /// `None` while this node stores no writes because of its log.
-    #[must_use]
-    pub fn own_copies(&self) -> Option<OwnCopies> {
-        self.transactions.own_copies()
-    }
-
-    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
-    /// first request, has other owners, if the deadline has passed, or if the log fails.
-    pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        self.fast_path.single_owner(first, options)
-    }
-
-    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
-    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
-    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        self.fast_path.local_reader(first, options)
-    }
-
-    /// Starts the task that permits local reads, unless it runs already.
-    pub fn begin_local_reads(&self) {
-        self.fast_path.begin_local_reads();
-    }
-
     /// The lower median of this node's round-trip times to its peers, which it publishes. `None` until it is measured.
     #[must_use]
     pub fn round_trip(&self) -> Option<Duration> {

@@ -213,7 +213,7 @@ pub(super) trait Settler: Send + Sync {
 }
 
 /// Executes quorum reads.
-pub(super) struct ReadCoordinator {
+pub struct ReadCoordinator {
     context: Arc<CoordinatorContext>,
     settler: Weak<dyn Settler>,
     hedge_after: OptionalDuration,

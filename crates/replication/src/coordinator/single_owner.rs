@@ -273,7 +273,7 @@ impl SingleOwner<'_> {
 }
 
 /// Decides whether requests can use this node's store without an exchange, and gives them a [`SingleOwner`].
-pub(super) struct FastPath {
+pub struct FastPath {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
     /// The slots that permit local reads.
@@ -295,12 +295,9 @@ impl FastPath {
         })
     }
 
-    /// Returns a `SingleOwner` that executes requests with these options.
-    pub(super) fn single_owner(
-        &self,
-        first: &Key,
-        options: RequestOptions,
-    ) -> Option<SingleOwner<'_>> {
+    /// Returns a `SingleOwner` that executes requests with these options. Returns `None` if `first`, the key of the
+    /// first request, has other owners, if the deadline has passed, or if the log fails.
+    pub fn single_owner(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
         let slots = &self.context.map.snapshot;
         if !slots.is_single_owner_of_all() && !self.context.is_single_owner(first)
             || self.context.wal.has_failure()
@@ -322,12 +319,9 @@ impl FastPath {
         })
     }
 
-    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners.
-    pub(super) fn local_reader(
-        &self,
-        first: &Key,
-        options: RequestOptions,
-    ) -> Option<SingleOwner<'_>> {
+    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
+    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
+    pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
         if !self.context.map.backlog.is_kept() {
             self.begin_local_reads();
         }

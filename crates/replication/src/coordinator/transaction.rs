@@ -211,7 +211,7 @@ pub struct DistributedTransaction<'a> {
 }
 
 /// Begins transactions, forwards them to the sequencer, and resolves their intents.
-pub(super) struct TransactionCoordinator {
+pub struct TransactionCoordinator {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
     updates: Arc<UpdateCoordinator>,
@@ -242,8 +242,9 @@ impl TransactionCoordinator {
         })
     }
 
-    /// Begins an attempt.
-    pub(super) fn begin_transaction(
+    /// Begins an attempt of a transaction.
+    #[must_use]
+    pub fn begin_transaction(
         &self,
         options: TransactionOptions,
         trace: Option<Arc<SpanScope>>,

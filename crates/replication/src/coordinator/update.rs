@@ -53,7 +53,7 @@ pub(super) trait TransactionRecovery: Send + Sync {
 }
 
 /// Executes atomic updates of one key.
-pub(super) struct UpdateCoordinator {
+pub struct UpdateCoordinator {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
     recovery: Weak<dyn TransactionRecovery>,

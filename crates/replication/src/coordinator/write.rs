@@ -30,7 +30,7 @@ use crate::{
 };
 
 /// Executes Sets and Deletes. A write of a contended key continues as an update.
-pub(super) struct WriteCoordinator {
+pub struct WriteCoordinator {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
     updates: Arc<UpdateCoordinator>,

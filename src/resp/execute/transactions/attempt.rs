@@ -80,7 +80,9 @@ impl<'a> GroupAttempt<'a> {
             requests,
             group,
             plan,
-            transaction: coordinator.begin_transaction(options, requests.trace.clone()),
+            transaction: coordinator
+                .transactions
+                .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
         }
     }
@@ -120,7 +122,12 @@ impl<'a> GroupAttempt<'a> {
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
 
         let uses_copies = self.plan.uses_copies && !route.notes_reads(group.first());
-        state.workspace.copies = route.guard.coordinator.own_copies().filter(|_| uses_copies);
+        state.workspace.copies = route
+            .guard
+            .coordinator
+            .transactions
+            .own_copies()
+            .filter(|_| uses_copies);
         // Other clients would change the keys of a long run before it ends.
         let is_speculative = !self.plan.is_long && state.workspace.read_copies()?;
         if !is_speculative {

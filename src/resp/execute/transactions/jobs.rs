@@ -79,7 +79,7 @@ impl Job {
                     .think_time
                     .note_request(requests.route.guard.clock.monotonic())
             }),
-            _counted: coordinator.count_waiting(),
+            _counted: coordinator.transactions.count_waiting(),
             part,
             requests,
             recipient,

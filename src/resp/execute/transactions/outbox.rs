@@ -179,6 +179,7 @@ impl Requests {
         let work = |began| async move {
             let timeout = self.deadline_from(began, Op::Update)?.saturating_sub(began);
             *result = coordinator
+                .transactions
                 .forward_transactions(
                     sequencer,
                     payload,

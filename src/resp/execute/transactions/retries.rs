@@ -110,6 +110,7 @@ impl Requests {
         // The first attempt would compete with the updates that have begun before it.
         guard
             .coordinator
+            .updates
             .await_updates(
                 group
                     .transactions()

@@ -67,6 +67,7 @@ impl Port {
         let port = Arc::downgrade(self);
         self.guard
             .coordinator
+            .transactions
             .set_transaction_executor(move |forward| {
                 port.upgrade().is_some_and(|it| it.take_forward(forward))
             });
@@ -110,7 +111,7 @@ impl Port {
         }
         let answer = move |outcome| {
             span.into_iter().for_each(|mut it| it.succeed());
-            guard.coordinator.answer_forward(
+            guard.coordinator.transactions.answer_forward(
                 &forward,
                 match outcome {
                     ForwardOutcome::Executed(results) => {

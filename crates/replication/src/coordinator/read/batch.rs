@@ -81,8 +81,9 @@ impl Plans {
 }
 
 impl ReadCoordinator {
-    /// Executes `Op::Get` or `Op::Exists` for at most [`BATCH_KEYS_MAX`] keys, and returns the results in order.
-    pub(in crate::coordinator) async fn read_batch(
+    /// Executes `Op::Get` or `Op::Exists` for at most `BATCH_KEYS_MAX` keys, and returns the results in order. The reads
+    /// that have a result count as requests in metrics. It is safe to drop the future at any time.
+    pub async fn read_batch(
         &self,
         op: Op,
         keys: &[Key],

@@ -124,7 +124,7 @@ impl Quorums {
 
 impl FastPath {
     /// Starts the task that permits local reads, unless it runs already.
-    pub(in crate::coordinator) fn begin_local_reads(&self) {
+    pub fn begin_local_reads(&self) {
         if let Some(this) = self
             .weak_self
             .upgrade()

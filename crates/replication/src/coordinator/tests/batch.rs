@@ -27,7 +27,10 @@ impl TestCluster {
             ttl: Ttl::Never,
         });
         let sets = Vec::from_iter(sets);
-        let batched = self.coordinator.set_batch(&sets, self.options(MILLIS));
+        let batched = self
+            .coordinator
+            .writes
+            .set_batch(&sets, self.options(MILLIS));
         self.run(batched).await
     }
 
@@ -56,7 +59,7 @@ impl TestCluster {
                 ..self.options(MILLIS)
             },
         );
-        self.run(self.coordinator.read_batch(op, &keys, options))
+        self.run(self.coordinator.reads.read_batch(op, &keys, options))
             .await
     }
 
@@ -73,6 +76,7 @@ impl TestCluster {
         let results = self
             .run(
                 self.coordinator
+                    .writes
                     .set_batch(&Vec::from_iter(sets), self.options(MILLIS)),
             )
             .await;
@@ -144,7 +148,7 @@ async fn batched_and_single_sets_have_the_same_results() {
 #[tokio::test]
 async fn batching_pauses_after_a_failure() {
     let world = TestCluster::new();
-    let may = || world.coordinator.may_batch(world.clock.monotonic());
+    let may = || world.coordinator.writes.may_batch(world.clock.monotonic());
     world.set_batch("one").await;
     assert!(may());
     (1..3).for_each(|node| world.set_behaviour(node, Behaviour::Unreachable));
@@ -224,7 +228,7 @@ async fn a_dropped_batch_still_leaves_hints_except_for_unanswered_proposals() {
         };
         {
             let sets = Vec::from_iter(keys().map(set));
-            let mut batch = std::pin::pin!(world.coordinator.set_batch(&sets, options));
+            let mut batch = std::pin::pin!(world.coordinator.writes.set_batch(&sets, options));
             assert!(futures_util::poll!(&mut batch).is_pending());
         }
         assert_eq!(world.hint_count(), 0);
@@ -286,7 +290,9 @@ async fn one_peer_gets_all_reads_in_one_operation() {
     world.set_behaviour(1, Behaviour::Late);
     world.set_behaviour(2, Behaviour::Late);
     let keys = Vec::from_iter(keys());
-    let batch = (world.coordinator).read_batch(Op::Get, &keys, world.options(MILLIS));
+    let batch = (world.coordinator)
+        .reads
+        .read_batch(Op::Get, &keys, world.options(MILLIS));
     let mut batch = std::pin::pin!(batch);
     assert!(futures_util::poll!(&mut batch).is_pending());
     let late = std::mem::take(&mut *crate::sync::lock(&world.peers.late));

@@ -53,6 +53,7 @@ async fn a_single_owner_executes_reads_and_sets_and_declines_other_commands() {
     };
     let owner = world
         .coordinator
+        .fast_path
         .single_owner(&key(), options)
         .expect("the only owner");
     let found = |command: Command| Some(owner.execute(&key(), &command)?.found);
@@ -72,7 +73,13 @@ async fn a_single_owner_executes_reads_and_sets_and_declines_other_commands() {
     let hit = world.get().await.expect("it is read").hit;
     assert_eq!(hit.map(|hit| hit.value), Some(text("two")));
     let shared = TestCluster::new();
-    assert!(shared.coordinator.single_owner(&key(), options).is_none());
+    assert!(
+        shared
+            .coordinator
+            .fast_path
+            .single_owner(&key(), options)
+            .is_none()
+    );
 }
 
 #[tokio::test]
@@ -84,7 +91,7 @@ async fn concurrent_updates_are_executed_one_after_the_other() {
         ..world.options(60_000)
     };
     let update_often = || {
-        let owner = world.coordinator.single_owner(&key(), options);
+        let owner = world.coordinator.fast_path.single_owner(&key(), options);
         let owner = owner.expect("the only owner");
         let lengths = (0..COUNT).filter_map(|_| append_letter(&owner));
         lengths.collect::<Vec<_>>()
@@ -110,7 +117,7 @@ async fn updates_do_not_wait_for_a_new_snapshot() {
     };
     let snapshot = &world.coordinator.context.map.snapshot;
     std::thread::scope(|scope| {
-        let owner = world.coordinator.single_owner(&key(), options);
+        let owner = world.coordinator.fast_path.single_owner(&key(), options);
         let owner = owner.expect("the only owner");
         scope.spawn(|| snapshot.publish(SlotSnapshot::default(), |_| ()));
         while !snapshot.is_publishing() {

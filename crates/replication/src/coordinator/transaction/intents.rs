@@ -71,7 +71,8 @@ impl TransactionCoordinator {
     }
 
     /// Settles keys with old promises or intents, because their coordinators have probably failed, and completes fences.
-    pub(in crate::coordinator) async fn settle_abandoned_keys(&self) {
+    /// Runs until the node stops.
+    pub async fn settle_abandoned_keys(&self) {
         loop {
             self.context.clock.tick(SETTLE_INTERVAL).await;
 

@@ -82,7 +82,8 @@ impl OwnCopies {
 
 impl TransactionCoordinator {
     /// `None` while this node stores no writes because of its log.
-    pub(in crate::coordinator) fn own_copies(&self) -> Option<OwnCopies> {
+    #[must_use]
+    pub fn own_copies(&self) -> Option<OwnCopies> {
         let is_writable = self.context.wal.check_writable().is_ok();
         is_writable.then(|| OwnCopies(Arc::clone(&self.context)))
     }

@@ -27,7 +27,7 @@ const READ_BYTES: usize = FLAT_BYTES_MAX / 16;
 
 impl TransactionCoordinator {
     /// Whether keys still have the newest versions and the presence of values that quorum reads have found.
-    pub(in crate::coordinator) async fn are_unchanged(
+    pub async fn are_unchanged(
         &self,
         keys: &[Key],
         states: &[(Option<Version>, bool)],

@@ -51,8 +51,9 @@ impl TransactionCoordinator {
         !lock(&self.resolutions.running).is_empty()
     }
 
-    /// Waits until a write quorum has the values of all transactions to which this node has replied.
-    pub(in crate::coordinator) async fn await_resolutions(&self) {
+    /// Waits until a write quorum has the values of all transactions to which this node has replied. Until then, counts and scans
+    /// can take an intent for a value.
+    pub async fn await_resolutions(&self) {
         let Resolutions {
             running,
             begun,

@@ -61,7 +61,7 @@ impl Default for Sequencing {
     }
 }
 
-/// Transactions that another node has forwarded to this one. Pass it to [`answer_forward`](crate::coordinator::Coordinator::answer_forward).
+/// Transactions that another node has forwarded to this one. Pass it to [`TransactionCoordinator::answer_forward`].
 pub struct ReceivedForward {
     pub origin: NodeId,
     /// The reply record, and its next number.
@@ -94,20 +94,25 @@ impl TransactionCoordinator {
     }
 
     /// Counts a transaction as waiting until the result is dropped.
-    pub(in crate::coordinator) fn count_waiting(&self) -> Arc<()> {
+    #[must_use]
+    pub fn count_waiting(&self) -> Arc<()> {
         Arc::clone(&self.sequencing.waiting)
     }
 
     /// Lets this node be the sequencer.
-    pub(in crate::coordinator) fn set_transaction_executor(
+    pub fn set_transaction_executor(
         &self,
         executor: impl Fn(ReceivedForward) -> bool + Send + Sync + 'static,
     ) {
         let _set_before = self.sequencing.executor.set(Box::new(executor));
     }
 
-    /// Lets the sequencer execute transactions at most once.
-    pub(in crate::coordinator) async fn forward_transactions(
+    /// Lets the sequencer execute transactions at most once. Fences them if it has not answered after `patience`. `timeout` is
+    /// that of each update of the reply record. A fence also waits for the lease that a failed sequencer may have left.
+    ///
+    /// # Errors
+    /// The reply record could not be created, and nothing was sent.
+    pub async fn forward_transactions(
         &self,
         sequencer: NodeId,
         payload: Bytes,
@@ -244,11 +249,7 @@ impl TransactionCoordinator {
     }
 
     /// Returns the outcome of a forward to its origin.
-    pub(in crate::coordinator) fn answer_forward(
-        &self,
-        forward: &ReceivedForward,
-        outcome: ForwardOutcome,
-    ) {
+    pub fn answer_forward(&self, forward: &ReceivedForward, outcome: ForwardOutcome) {
         let result = match outcome {
             ForwardOutcome::Executed(replies) => Ok(UpdateOutcome {
                 unmet: None,

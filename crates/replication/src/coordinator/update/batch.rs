@@ -56,8 +56,9 @@ struct Sorted<'a> {
 }
 
 impl UpdateCoordinator {
-    /// Executes at most [`BATCH_KEYS_MAX`] updates of different keys, which keep their expiries.
-    pub(in crate::coordinator) async fn update_batch(
+    /// Executes at most `BATCH_KEYS_MAX` updates of different keys, which keep their expiries. Returns their results in order.
+    /// If the future is dropped, any of them may still be applied.
+    pub async fn update_batch(
         &self,
         keys: &[Key],
         updates: impl Iterator<Item = (Condition, Change)>,

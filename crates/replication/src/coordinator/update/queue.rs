@@ -270,11 +270,8 @@ impl UpdateCoordinator {
         })
     }
 
-    /// Waits until this node's updates of these keys have ended, at most for [`IDLE_WAIT_MAX`].
-    pub(in crate::coordinator) async fn await_updates<'a>(
-        &self,
-        keys: impl Iterator<Item = &'a Key>,
-    ) {
+    /// Waits until this node's updates of these keys have ended, at most for `IDLE_WAIT_MAX`.
+    pub async fn await_updates<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
         let mut ends = Vec::new();
         {
             let mut queues = lock(&self.queues.queues);

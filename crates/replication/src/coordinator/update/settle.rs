@@ -25,8 +25,12 @@ const PASS_FENCES_MAX: usize = 8192;
 const CONCURRENT_FENCES: usize = 64;
 
 impl UpdateCoordinator {
-    /// Settles a key if all its owners answer, and returns whether it succeeded.
-    pub(in crate::coordinator) async fn settle_on_all(&self, key: Key) -> bool {
+    /// Settles a key if all its owners answer, and returns whether it succeeded. Without one of them, the others might not
+    /// be able to tell that the value is current, and would delete it.
+    ///
+    /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
+    /// and settling would store it again.
+    pub async fn settle_on_all(&self, key: Key) -> bool {
         let arrived = self.context.clock.monotonic();
         let quorum = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
         let recorder = Recorder::off(&self.context);

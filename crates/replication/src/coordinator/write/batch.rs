@@ -154,14 +154,16 @@ impl FirstAttempt {
 }
 
 impl WriteCoordinator {
-    /// Whether Sets that the node received at `arrived` should be executed as a batch.
-    pub(in crate::coordinator) fn may_batch(&self, arrived: Monotonic) -> bool {
+    /// Whether Sets that the node received at `arrived` should be executed as a batch. False for `BATCHING_PAUSE` after
+    /// a batch with failures, and while a log fails.
+    pub fn may_batch(&self, arrived: Monotonic) -> bool {
         arrived.as_millis() >= u128::from(self.batching_paused_until_millis.load(Ordering::Relaxed))
             && !self.context.has_failed_logs()
     }
 
-    /// Executes at most [`BATCH_KEYS_MAX`] Sets of different keys.
-    pub(in crate::coordinator) async fn set_batch(
+    /// Executes at most `BATCH_KEYS_MAX` Sets of different keys. Returns their results in order. If the future is
+    /// dropped, any of them may still be applied.
+    pub async fn set_batch(
         &self,
         sets: &[Set],
         options: RequestOptions,

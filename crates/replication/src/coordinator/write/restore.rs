@@ -20,8 +20,9 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const AGE_MIN_MILLIS: u64 = 1000;
 
 impl WriteCoordinator {
-    /// Stores this node's value of a key on all owners, if a read of all owners returns it.
-    pub(in crate::coordinator) async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
+    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
+    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
+    pub async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
         let key = &key;
         let record = self.context.store.held_value(key, None)?;
         let is_young = record.version.stamp.millis() + AGE_MIN_MILLIS > self.context.now_millis();
