@@ -324,7 +324,7 @@ pgo: ## Record the PGO profile, once per release; needs llvm-profdata and redis-
 	bench/pgo/record --binary "$(COUNTING)/$(HOST)/release/shard-cache" --output "$(PROFILE)"
 
 BEFORE ?= 66ba8b4d
-build-times: ## Time builds in fresh clones and after an edit, relative to an earlier commit (BEFORE=66ba8b4d)
+build-times: ## Time builds in fresh clones and after an edit, relative to an earlier commit (BEFORE=COMMIT)
 	$(PYTHON) bench/build-times $(BEFORE)
 
 pgo-fits: build # Check that the PGO profile matches the current dependencies and features

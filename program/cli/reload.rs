@@ -68,7 +68,6 @@ pub(super) fn run(pid: i32) -> Result<Exit, Failure> {
     let (exit, text) = send_request(pid).map_err(|error| {
         let message = format!("process {pid} does not respond like a node: {error}");
         Failure::new(Exit::Unreachable, "UNREACHABLE", message)
-            .with_hint("nodes of older versions must be restarted before this command works")
     })?;
     match exit {
         0 => output::write_line(&text).map(|()| Exit::Ok),

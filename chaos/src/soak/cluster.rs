@@ -175,10 +175,7 @@ impl<'a> Cluster<'a> {
             let node = self.nodes.node(index);
             // A busy node may respond too late. The next sample includes it.
             if let Ok(sample) = sample(node.addresses.http).await {
-                // Older releases lack this metric.
-                let malformed = sample
-                    .sum("shardcache_malformed_collections_total")
-                    .unwrap_or_default();
+                let malformed = sample.sum("shardcache_malformed_collections_total")?;
                 ensure!(
                     malformed == 0.0,
                     "{} has reported {malformed} malformed collections",

@@ -25,13 +25,13 @@ pub struct StatusResponse {
     /// The different membership views of the nodes that replied, most common first. Only one if all nodes agree.
     #[prost(message, repeated, tag = "9")]
     pub views: ::prost::alloc::vec::Vec<View>,
-    /// Why replica sets give nodes uneven shares of the slots. Empty without replica sets, and from older releases.
+    /// Why replica sets give nodes uneven shares of the slots. Empty without replica sets.
     #[prost(string, repeated, tag = "10")]
     pub placement_warnings: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// Risks of the cluster's setup, which do not make it unhealthy. Empty from older releases.
+    /// Risks of the cluster's setup, which do not make it unhealthy. Empty from 1.0.0.
     #[prost(string, repeated, tag = "11")]
     pub notes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// What to do about the problems, in order. Steps that lose data come last. Empty from older releases.
+    /// What to do about the problems, in order. Steps that lose data come last. Empty from 1.0.0.
     #[prost(message, repeated, tag = "12")]
     pub next_steps: ::prost::alloc::vec::Vec<NextStep>,
 }
@@ -125,23 +125,22 @@ pub struct NodeReport {
     /// The most frequently requested keys of the last minutes, most frequent first. Empty if no key stands out.
     #[prost(message, repeated, tag = "19")]
     pub hot_keys: ::prost::alloc::vec::Vec<HotKey>,
-    /// Encryption of links and gossip: off, accept, send or require. Empty from older releases.
+    /// Encryption of links and gossip: off, accept, send or require.
     #[prost(string, tag = "20")]
     pub security: ::prost::alloc::string::String,
     /// Identifiers of the node's cluster secrets, the active one first. They reveal nothing about the secrets.
     #[prost(fixed32, repeated, tag = "21")]
     pub secrets: ::prost::alloc::vec::Vec<u32>,
-    /// Why the status is not ok, and configured seeds without a node of this cluster. Empty if there are no problems, and
-    /// from older releases.
+    /// Why the status is not ok, and configured seeds without a node of this cluster. Empty if there are no problems.
     #[prost(string, tag = "22")]
     pub reason: ::prost::alloc::string::String,
-    /// The host:port at which Redis clients reach the node (server.resp.announce). Empty from older releases.
+    /// The host:port at which Redis clients reach the node (server.resp.announce).
     #[prost(string, tag = "23")]
     pub redis_address: ::prost::alloc::string::String,
     /// The host:port at which Redis cluster clients reach server.resp.cluster_port. Empty if the node has no such port.
     #[prost(string, tag = "24")]
     pub redis_cluster_address: ::prost::alloc::string::String,
-    /// The node's own problems, the most severe first. With any, the status is not ok. Empty from older releases.
+    /// The node's own problems, the most severe first. With any, the status is not ok.
     #[prost(message, repeated, tag = "25")]
     pub problems: ::prost::alloc::vec::Vec<Problem>,
     /// The host:port at which Redis clients reach server.resp.sentinel_port. Empty if the node has no such port.
@@ -150,7 +149,7 @@ pub struct NodeReport {
     /// The node's round trips take far longer than those of other members, so they forward nothing to it.
     #[prost(bool, tag = "27")]
     pub slow: bool,
-    /// Absent if the node may evict all entries, and from older releases.
+    /// Absent if the node may evict all entries, and from 1.0.0.
     #[prost(message, optional, tag = "28")]
     pub protected_entries: ::core::option::Option<ProtectedEntries>,
     /// Clients on other machines need neither a token nor a certificate.
@@ -257,7 +256,7 @@ pub struct MembersResponse {
     pub slots: u32,
     #[prost(uint32, tag = "4")]
     pub replication_factor: u32,
-    /// cluster.key_hash: xxh3 or redis. Empty from older releases, which use xxh3.
+    /// cluster.key_hash: xxh3 or redis.
     #[prost(string, tag = "5")]
     pub key_hash: ::prost::alloc::string::String,
 }
@@ -306,7 +305,7 @@ pub struct Owner {
     /// Rendezvous score for the slot. Owners are sorted by descending set_score, and then by descending score.
     #[prost(fixed64, tag = "2")]
     pub score: u64,
-    /// The score of the member's replica set, or its own if it has none. 0 from older releases.
+    /// The score of the member's replica set, or its own if it has none.
     #[prost(fixed64, tag = "3")]
     pub set_score: u64,
 }
@@ -323,7 +322,7 @@ pub struct HistoryResponse {
     pub status: ::core::option::Option<StatusResponse>,
     #[prost(message, optional, tag = "2")]
     pub summary: ::core::option::Option<Summary>,
-    /// The members with a history, without their events. Members of older releases have none.
+    /// The members with a history, without their events.
     #[prost(message, repeated, tag = "3")]
     pub nodes: ::prost::alloc::vec::Vec<NodeHistory>,
     /// The events of all members, oldest first. An event that several members have seen appears once.
@@ -1097,7 +1096,7 @@ pub struct SafeToStopResponse {
     /// The reasons why it is not safe. Empty if it is.
     #[prost(string, repeated, tag = "3")]
     pub reasons: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
-    /// The nodes of the request. Empty from older releases, which check only the called node.
+    /// The nodes of the request. Empty from 1.0.0, which checks only the called node.
     #[prost(string, repeated, tag = "4")]
     pub nodes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }

@@ -14,12 +14,6 @@ pub enum ReadError {
     /// The first line is not the header.
     #[error("line 1: expected the `history` header")]
     NoHeader,
-    /// The history has the former format of the chaos tool, which is no longer supported.
-    #[error(
-        "line 1: this history has the former format of the chaos tool, which is no longer supported: record it again, or \
-         judge it with the release that recorded it"
-    )]
-    FormerChaos,
     #[error("line 1: format {found}, expected {expected}")]
     Format { found: u32, expected: u32 },
     /// A line is not JSON, or a field is missing, has a wrong type or name, or contradicts other fields.

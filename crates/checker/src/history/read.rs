@@ -17,9 +17,6 @@ use super::{
     updates::Updates,
 };
 
-/// First bytes of a history in an unsupported format that older versions of the chaos tool write.
-const FORMER_CHAOS: &str = r#"{"record":"run""#;
-
 /// Reads a history.
 ///
 /// # Errors
@@ -49,9 +46,6 @@ pub fn read_file(path: &Path) -> Result<History, ReadError> {
 }
 
 fn begin(first: &str) -> Result<History, ReadError> {
-    if first.starts_with(FORMER_CHAOS) {
-        return Err(ReadError::FormerChaos);
-    }
     let Line::History(header) = parse(first, 1)? else {
         return Err(ReadError::NoHeader);
     };

@@ -111,12 +111,6 @@ fn a_history_begins_with_a_header_of_the_supported_format() {
 }
 
 #[test]
-fn the_error_names_the_former_format_of_the_chaos_tool() {
-    let run = br#"{"record":"run","format":1,"run":"1c2f","nodes":["127.0.0.1:8080"]}"#;
-    assert!(matches!(read(&run[..]), Err(ReadError::FormerChaos)));
-}
-
-#[test]
 fn the_examples_are_histories() {
     let history = read(include_str!("examples/requests.jsonl").as_bytes()).unwrap();
     assert_eq!(history.operations.len(), 3);

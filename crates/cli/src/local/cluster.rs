@@ -34,8 +34,6 @@ const LOG_TAIL_BYTES_MAX: u64 = 1024 * 1024;
 pub(super) struct LocalNode {
     pub(super) name: String,
     pub(super) ports: Ports,
-    /// The files of older releases lack these ports.
-    #[serde(default)]
     pub(super) redis_ports: RedisPorts,
     /// Arguments of its process.
     pub(super) arguments: Vec<String>,

@@ -186,7 +186,7 @@ mod tests {
 
     use super::*;
 
-    /// Node n1 has served `requests`, and n2 twice as many. n3 runs an older release.
+    /// Node n1 has served `requests`, and n2 twice as many. n3 has sent no history.
     fn response(at_millis: u64, requests: u64) -> HistoryResponse {
         let node = |name: &str| NodeStatus {
             member: Some(Member {

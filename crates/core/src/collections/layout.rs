@@ -11,7 +11,7 @@
 //! The *index* is everything after the entries. It lists the offsets of the entries in the order of the collection,
 //! which is the order of iteration, and then sorted by name. Values with at least [`INDEXED_FROM`] entries have an
 //! index, and may store their entries in any order. Smaller values end after the last entry, and store their entries in
-//! the order of the collection. Older releases, which do not know the index, stop reading a hash at 0xffffffff.
+//! the order of the collection.
 //!
 //! Only hashes and sorted sets have offsets sorted by name. A set needs none, because it is already ordered by name.
 
@@ -74,7 +74,7 @@ pub(super) struct Contents {
 impl Layout {
     /// Finds the entries of a value: by its index if it has one, otherwise by reading them all.
     ///
-    /// Older releases write large hashes without an index, and the last field of such a hash may end with bytes that
+    /// Old data directories have large hashes without an index, and the last field of such a hash may end with bytes that
     /// look like an index. For a hash, this function therefore accepts an index only if it begins where the fields
     /// end.
     pub(super) fn read(&self, value: &Bytes) -> Result<Contents, Malformed> {
@@ -101,7 +101,7 @@ impl Layout {
         let mut rest = value.strip_prefix(self.mark).ok_or(Malformed)?;
         let mut offsets = Vec::with_capacity(INDEXED_FROM);
         while !rest.is_empty() && offsets.len() < limit {
-            // In a hash, anything after `END` is ignored, as it is by older releases.
+            // In a hash, anything after `END` is ignored.
             if self.value == ValueFormat::Bytes && rest.starts_with(&END) {
                 break;
             }

@@ -7,7 +7,7 @@ use std::{
     ops::Range,
 };
 
-use bytes::{Buf as _, BufMut as _, Bytes};
+use bytes::{BufMut as _, Bytes};
 use proptest::{prelude::*, sample::Index};
 
 use super::*;
@@ -72,7 +72,7 @@ fn flat(bytes: impl Into<Bytes>) -> Value {
     Value::Flat { bytes, form }
 }
 
-/// Reads a collection back from its value. If its length is even, the value passes through an older release. Skips empty
+/// Reads a collection back from its value. If its length is even, the value is flattened first, as in old data directories. Skips empty
 /// collections, because they have no stored value.
 macro_rules! reread {
     ($type:ident, $collection:ident) => {
@@ -89,7 +89,7 @@ macro_rules! reread {
     };
 }
 
-/// Serializes a hash without an index, as older releases do.
+/// Serializes a hash without an index, as in old data directories.
 fn earlier_hash(fields: &[Field]) -> Value {
     let mut value = hash::LAYOUT.mark.to_vec();
     for part in fields.iter().flat_map(|(name, value)| [name, value]) {
@@ -97,20 +97,6 @@ fn earlier_hash(fields: &[Field]) -> Value {
         value.put_slice(part);
     }
     flat(value)
-}
-
-/// The fields that older releases, which do not know the index, find in a hash.
-fn fields_in_earlier_release(value: &Bytes) -> Vec<Field> {
-    let mut rest = value.slice(hash::LAYOUT.mark.len()..);
-    let mut part = || {
-        let length = usize::try_from(rest.try_get_u32().ok()?).ok()?;
-        (length <= rest.len()).then(|| rest.split_to(length))
-    };
-    let mut fields = Vec::new();
-    while let Some(name) = part() {
-        fields.push((name, part().expect("each name has a value")));
-    }
-    fields
 }
 
 fn check_hash(hash: &Hash, expected: &[Field]) {
@@ -173,9 +159,6 @@ proptest! {
                 check_hash(&hash, &expected);
                 reread!(Hash, hash);
                 check_hash(&hash, &expected);
-                let fields = fields_in_earlier_release(&flatten(hash.clone().into_value()));
-                prop_assert_eq!(fields.len(), expected.len());
-                prop_assert!(fields.iter().all(|field| expected.contains(field)));
                 if is_earlier {
                     hash = Hash::read(&earlier_hash(&expected)).expect("it is a hash");
                     check_hash(&hash, &expected);

@@ -38,12 +38,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             Ok(ParsedCommand::Cluster(Question::DataId))
         }),
         write("restore", -4, restore).options("REPLACE ABSTTL IDLETIME FREQ"),
-        // An owner of an older release knows only RESTORE.
-        write("restore-asking", -4, |command| {
-            restore(&Arguments::of_parts(&Vec::from_iter(
-                [&b"RESTORE"[..]].into_iter().chain(command.from(1)),
-            )))
-        }),
+        write("restore-asking", -4, restore),
     ],
     differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX` and `DATAID`. `DUMPEX` returns the results of `DUMP` and `PEXPIRETIME` from one read, which is no access. `DATAID` returns an id that changes when the cluster is flushed, loses a slot or restarts empty.",
 }];

@@ -36,8 +36,6 @@ pub struct Caller {
     pub value_bytes_max: u32,
 }
 
-impl Caller {}
-
 #[cfg(test)]
 impl Caller {
     pub(crate) const FOR_TESTS: Self = Self {

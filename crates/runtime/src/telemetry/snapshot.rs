@@ -57,7 +57,7 @@ figures! {
         pub evictions_of_updated: u64 => counter,
         /// Entries that this node removed because their time to live had passed.
         pub expired: u64 => counter,
-        /// Floors that this node adopted from a node of an older release whose tombstones had exceeded their limit. All
+        /// Floors that this node adopted from an old data directory, or from a peer that has loaded one. All
         /// records of a slot up to its floor count as deleted.
         pub floors_raised: u64 => counter("tombstone_floors_raised"),
         /// Ghosts on this node. A ghost is the version of an expired or evicted value, by which the node recognises
