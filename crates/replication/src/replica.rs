@@ -203,15 +203,15 @@ impl Replica {
                 ..
             } => {
                 return match (vote, receipts) {
-                    (Some(vote), Some(list)) => self.accept_proposal(
-                        key,
-                        record,
-                        substitute.as_deref(),
-                        base,
-                        list,
-                        vote,
-                        wall_millis,
-                    ),
+                    (Some(vote), Some(list)) => {
+                        let proposed = proposals::ProposedUpdate {
+                            record,
+                            substitute: substitute.as_deref(),
+                            base,
+                            list,
+                        };
+                        self.accept_proposal(key, proposed, vote, wall_millis)
+                    }
                     _ => OperationReply::Failed(Failure::WrongConfig),
                 };
             }

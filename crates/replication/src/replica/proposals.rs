@@ -28,18 +28,30 @@ const fn refused(version: Version) -> OperationReply {
     })
 }
 
+/// The result of an update, and the state of the key from which its proposer has computed it.
+#[derive(Clone, Copy)]
+pub(super) struct ProposedUpdate<'a> {
+    pub(super) record: &'a Record,
+    pub(super) substitute: Option<&'a Substitute>,
+    pub(super) base: &'a Base,
+    pub(super) list: &'a Arc<ReceiptList>,
+}
+
 impl Replica {
     /// Promises and accepts an update in one step.
     pub(super) fn accept_proposal(
         &self,
         key: &Key,
-        record: &Record,
-        substitute: Option<&Substitute>,
-        base: &Base,
-        list: &Arc<ReceiptList>,
+        proposed: ProposedUpdate<'_>,
         vote: Vote,
         wall_millis: u64,
     ) -> OperationReply {
+        let ProposedUpdate {
+            record,
+            substitute,
+            base,
+            list,
+        } = proposed;
         if let Err(failure) = self.admit(record.version, wall_millis) {
             return OperationReply::Failed(failure);
         }
