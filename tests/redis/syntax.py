@@ -391,7 +391,7 @@ class Row:
 def rows() -> dict[str, Row]:
     """The commands that a node supports, from its source code."""
     found: dict[str, Row] = {}
-    pattern = re.compile(r'\b(read|write|other)\(\s*"(\w+)",\s*-?\d|\.options\(\s*"([^"]*)"')
+    pattern = re.compile(r'\b(read|read_one|write|other)\(\s*"(\w+)",\s*-?\d|\.options\(\s*"([^"]*)"')
     for path in sorted(SOURCES.rglob("*.rs")):
         row = Row(is_write=False, options=set())
         for kind, name, options in pattern.findall(path.read_text()):
