@@ -169,17 +169,7 @@ impl Keyspace {
                 let last = &mut coverage.flushed[usize::from(database.number())];
                 *last = (*last).max(*version);
             }
-            let is_overtaken = match subject {
-                SurveyKind::Flush(flushed) => {
-                    let mut versions = flushed.iter().map(|(_, version)| *version);
-                    versions.any(|version| coverage.promised > Some(version))
-                }
-                SurveyKind::Clock
-                | SurveyKind::Keys(_)
-                | SurveyKind::Count(_)
-                | SurveyKind::Popular(_)
-                | SurveyKind::Seal(_) => false,
-            };
+            let is_overtaken = tally.is_overtaken(subject);
             incomplete = tally
                 .incomplete()
                 .map(|slot_tally| slot_tally.slot)

@@ -68,8 +68,8 @@ impl Keyspace {
     }
 
     /// Queries the owners. Returns when all slots have a quorum, when all owners have answered or failed, or at the
-    /// deadline. After the quorum of a flush, waits
-    /// up to [`EXTRA_WAIT`] for the remaining owners.
+    /// deadline. After the quorum of a flush, waits up to [`EXTRA_WAIT`] for the remaining owners. If a flush must be
+    /// repeated, returns at once, so that its repetitions do not each wait for a silent owner.
     pub(super) async fn query(
         &self,
         tally: &mut Tally,
@@ -116,7 +116,7 @@ impl Keyspace {
         let left = deadline.saturating_sub(context.clock.monotonic());
         let mut timeout = context.clock.sleep(left);
         let mut is_complete = false;
-        loop {
+        while !tally.is_overtaken(subject) {
             if !is_complete && tally.first_incomplete().is_none() {
                 is_complete = true;
                 if tally.quorum != Quorum::Flush {

@@ -9,7 +9,7 @@ use crate::{
         RingMember,
         slot::{Configuration, Vote},
     },
-    survey::SurveyResult,
+    survey::{SurveyKind, SurveyResult},
 };
 
 /// Which owners of a slot must answer a query.
@@ -145,6 +145,19 @@ impl Tally {
     pub(super) fn is_complete(&self, slot_tally: &SlotTally) -> bool {
         let votes = slot_tally.votes.iter().copied();
         slot_tally.answers() >= self.needed(slot_tally) && self.quorum.rule().is_met(votes)
+    }
+
+    /// Whether `subject` is a flush, and an owner has promised a ballot above its version. The flush must then be repeated.
+    pub(super) fn is_overtaken(&self, subject: &SurveyKind) -> bool {
+        let SurveyKind::Flush(flushed) = subject else {
+            return false;
+        };
+        let promised = self
+            .replies
+            .iter()
+            .filter_map(|it| it.result.promised)
+            .max();
+        flushed.iter().any(|(_, version)| promised > Some(*version))
     }
 
     /// The first slot without a quorum.

@@ -348,3 +348,19 @@ async fn an_update_that_read_before_a_flush_fails_after_it() {
         assert!(matches!(applied, Applied::Newer { .. }), "{applied:?}");
     }
 }
+
+#[tokio::test]
+async fn a_flush_is_repeated_without_waiting_for_a_silent_owner() {
+    let world = TestCluster::with_clock(Some(Arc::new(StillClock)));
+    world.peers.set_behaviour(PEER, Behaviour::Silent);
+    let ballot = Version::new(Stamp::new(EPOCH + 50, 0), 9);
+    let store = world.peers.store(OTHER);
+    store.promise(&key("a"), ballot, 0).unwrap();
+    let mut flush = std::pin::pin!(world.flush());
+    for _ in 0..10 {
+        // The last repetition waits for the silent owner, and this clock never ends that wait.
+        assert!(futures_util::FutureExt::now_or_never(&mut flush).is_none());
+        tokio::task::yield_now().await;
+    }
+    assert_eq!(world.keyspace.context.metrics.restamps.get(), 1);
+}
