@@ -1,7 +1,7 @@
 //! The *single-owner path* executes commands synchronously if this node is the only owner of their keys. If a function of this
 //! folder returns `None`, it has changed nothing, and the command takes the general path.
 //!
-//! - `values`: GET and MGET, directly on the store.
+//! - `values`: GET, MGET, MSET and INCR, directly on the store.
 //! - `transactions`: transactions and scripts.
 
 mod transactions;
@@ -11,7 +11,7 @@ use std::borrow::Cow;
 
 use bytes::BytesMut;
 
-use self::values::write_values;
+use self::values::{add, write_values};
 use crate::{
     coordinator::Command,
     frontend::SingleOwnerRequests,
@@ -30,7 +30,7 @@ use crate::{
         },
         wire::{
             fault::Fault,
-            reply::{Protocol, Reply},
+            reply::{OK, Protocol, Reply},
         },
     },
     store::Value,
@@ -137,6 +137,12 @@ fn execute_rare(
             requests.transact(|owner| route.transact_as_single_owner(owner, transaction))
         }
         Step::Each(database, keys @ (Keys::Set(_) | Keys::Delete(_)), caller) => {
+            if let Keys::Set(pairs) = keys
+                && let Some(()) = requests
+                    .transact(|owner| route.set_many_as_single_owner(owner, *database, pairs))
+            {
+                return Some(OK);
+            }
             let transaction =
                 ClientTransaction::of_items(route.items_of(*database, keys).ok()?, *caller);
             match requests.transact(|owner| route.transact_as_single_owner(owner, &transaction))? {
@@ -178,6 +184,14 @@ pub(in crate::resp) fn change<'a>(
     calls: &(impl Iterator<Item = &'a Call> + Clone),
     replies: &mut Vec<Reply>,
 ) -> Option<()> {
+    let mut increments = calls.clone().map(Call::increment);
+    if let Some(Some(increment)) = increments.next()
+        && increments.next().is_none()
+        && let Some(sum) = requests.transact(|owner| add(owner, key, increment))
+    {
+        replies.push(Reply::Integer(sum));
+        return Some(());
+    }
     let growth = calls
         .clone()
         .try_fold(0, |sum, call| Some(sum + call.growth_bytes()?));

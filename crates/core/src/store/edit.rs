@@ -2,8 +2,8 @@
 //! changed entry of a tree, because the stored value must stay as it is until a quorum has accepted the new one. The only
 //! owner of a key needs no such copy.
 
-use super::{Edit, Store, totals::Amount};
-use crate::{key::Key, sync::lock};
+use super::{Edit, Store, entry::Entry, shard::Warmth, totals::Amount};
+use crate::{key::Key, sync::lock, value::Value, version::Version};
 
 impl Store {
     /// Executes an edit under the lock of the key's shard. Returns `false` without calling it if the key has no live
@@ -30,6 +30,42 @@ impl Store {
         room += state.held;
         self.totals.values.add(after.without(room));
         self.totals.values.sub(room.without(after));
+        true
+    }
+
+    /// Replaces a small value by the one that `change` computes from its bytes, and keeps its expiry. `version` and `change`
+    /// run under the lock of the key's shard.
+    ///
+    /// Returns `false` and changes nothing if the key has no live small value, if its update needs a promise, or if
+    /// `change` returns no value of the same size.
+    pub fn rewrite(
+        &self,
+        key: &Key,
+        version: impl FnOnce() -> Version,
+        change: impl FnOnce(&[u8]) -> Option<Value>,
+    ) -> bool {
+        let probe = self.probe(key);
+        let mut shard = lock(self.shard(probe.position.slot()));
+        let version = version();
+        let state = shard.key_state(&probe, version, version.stamp.millis());
+        let Some((bytes, expires_at)) = shard.small_value(&state) else {
+            return false;
+        };
+        let has_same_size = |new: &Value| new.flat().is_some_and(|it| it.len() == bytes.len());
+        let Some(value) = change(bytes).filter(has_same_size) else {
+            return false;
+        };
+        if !shard.begin_in_place(&probe, &state, version) {
+            return false;
+        }
+        let entry = Entry {
+            value: &value,
+            version,
+            expires_at,
+            is_updated: true,
+            separate: None,
+        };
+        shard.put(&probe, &state, entry, Warmth::Hot);
         true
     }
 }

@@ -3,7 +3,7 @@
 //! Parsing such a command yields a closure that takes these values and returns the reply. The same closure runs whether
 //! the command is sent alone, in a transaction or by a script.
 
-use std::{fmt, iter, sync::Arc};
+use std::{fmt, iter, num::NonZeroI64, sync::Arc};
 
 use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
 use prost::Message as _;
@@ -54,6 +54,8 @@ struct ParsedCall<F: ?Sized> {
     command: Arguments,
     /// Set if the reply may list a large part of the value.
     count_listed: Option<Box<CountListed>>,
+    /// Set if the command only adds this number to an integer, and replies with the sum.
+    increment: Option<NonZeroI64>,
     apply: F,
 }
 
@@ -104,6 +106,19 @@ impl Call {
             parsed.count_listed = Some(Box::new(count));
         }
         self
+    }
+
+    /// Marks a new call as one that only adds a number to an integer, and replies with the sum.
+    pub(crate) fn with_increment(mut self, increment: i64) -> Self {
+        if let Some(parsed) = Arc::get_mut(&mut self.parsed) {
+            parsed.increment = NonZeroI64::new(increment);
+        }
+        self
+    }
+
+    /// See [`Self::with_increment`]. `None` for an increment of 0, which changes nothing.
+    pub fn increment(&self) -> Option<i64> {
+        self.parsed.increment.map(NonZeroI64::get)
     }
 
     /// If the command only adds or replaces elements, an upper bound of the bytes that it adds.
@@ -159,6 +174,7 @@ impl Call {
                 keys,
                 command,
                 count_listed: None,
+                increment: None,
                 apply,
             }),
         }

@@ -219,12 +219,13 @@ fn set_range(command: &Arguments) -> ParseResult {
 }
 
 fn increment(command: &Arguments, increment: i64) -> ParseResult {
-    on_key(command, move |entry| {
+    let call = Call::on_key(command, move |entry| {
         let present = entry.bytes()?.map_or(Ok(0), |value| integer(&value))?;
         let sum = present.checked_add(increment).ok_or(Fault::Overflow)?;
         store(entry, integer_text(sum))?;
         Ok(Reply::Integer(sum))
-    })
+    });
+    Ok(call.with_increment(increment).into())
 }
 
 fn increment_float(command: &Arguments) -> ParseResult {

@@ -23,7 +23,7 @@ use crate::{
     },
     key::Key,
     operation::{OwnUpdate, Projection},
-    store::{Applied, Body, Edit, Record},
+    store::{Applied, Body, Edit, Record, Value},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
@@ -237,6 +237,17 @@ impl SingleOwner<'_> {
             change,
         };
         context.store.edit(key, edit).then(|| self.note_key(key))
+    }
+
+    /// Replaces a small value by one of the same size, which `change` computes under a lock of the store. Returns `None`
+    /// without a change if the key needs [`Self::update`].
+    pub fn rewrite(&self, key: &Key, change: impl FnOnce(&[u8]) -> Option<Value>) -> Option<()> {
+        let context = self.context;
+        let version = || context.version_at(self.now.wall_millis);
+        (self.owns(key) && context.store.rewrite(key, version, change)).then(|| {
+            self.writes.set(self.writes.get() + 1);
+            self.note_key(key);
+        })
     }
 
     pub(super) const fn wall_millis(&self) -> u64 {

@@ -1,4 +1,4 @@
-//! GET and MGET, directly on the store.
+//! GET, MGET, MSET and INCR, directly on the store.
 
 use bytes::{Bytes, BytesMut};
 use smallvec::SmallVec;
@@ -9,8 +9,12 @@ use crate::{
     frontend::transit::SMALL_BYTES,
     key::{Database, Key},
     resp::{
+        commands::entry::value_of,
         execute::requests::{Route, key_of},
-        wire::reply::{Protocol, Reply, write_bytes, write_length},
+        wire::{
+            numbers::{integer, integer_text},
+            reply::{Protocol, Reply, write_bytes, write_length},
+        },
     },
 };
 
@@ -50,6 +54,19 @@ pub(super) fn write_values(
     read
 }
 
+/// Adds to a counter whose number of digits stays the same. Returns the sum.
+///
+/// Without this shortcut, a pipelined INCR takes 1.4 times the instructions (`bench/compare --instructions`).
+#[inline]
+pub(super) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<i64> {
+    let mut sum = 0;
+    owner.rewrite(key, |present| {
+        sum = integer(present).ok()?.checked_add(increment)?;
+        Some(value_of(integer_text(sum)))
+    })?;
+    Some(sum)
+}
+
 impl Route {
     /// Executes MGET, and appends its reply to `out`.
     pub(in crate::resp) fn get_many_as_single_owner(
@@ -74,5 +91,30 @@ impl Route {
             out.truncate(start);
         }
         written
+    }
+
+    /// Executes MSET. As a transaction, an MSET of ten keys takes 2.6 times the instructions (`bench/compare --instructions`).
+    pub(in crate::resp) fn set_many_as_single_owner(
+        &self,
+        owner: &SingleOwner<'_>,
+        database: Database,
+        pairs: &[(Bytes, Bytes)],
+    ) -> Option<()> {
+        if pairs.len() > KEYS_MAX {
+            return None;
+        }
+        let mut values = Vec::with_capacity(pairs.len());
+        for (name, value) in pairs {
+            let key = key_of(&self.guard.limits, database, name.clone()).ok()?;
+            let value = Some(value_of(value.clone())).filter(|it| self.guard.is_small(it))?;
+            values.push((key, (value, None)));
+        }
+        let mut hashes: SmallVec<[u64; USUAL_KEYS]> =
+            values.iter().map(|(key, _)| key.hash()).collect();
+        hashes.sort_unstable();
+        if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+            return None;
+        }
+        owner.overwrite(&values)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{
     Amount, KeyState, Probe, Revision, Shard, VersionOrder,
-    head::{Head, UPDATED},
+    head::{Head, INTENT, SEPARATE, UPDATED},
     records::Stored,
 };
 use crate::{
@@ -39,6 +39,15 @@ impl Shard {
         version: Version,
     ) -> bool {
         matches!(state.version_order, VersionOrder::Higher) && self.begin_unpromised(probe, version)
+    }
+
+    /// The bytes and the expiry of the key's value, if it is live and stored in a page.
+    #[inline]
+    pub(in crate::store) fn small_value(&self, state: &KeyState) -> Option<(&[u8], Option<u64>)> {
+        let is_small = |it: &Stored| state.is_live && !it.head.has(INTENT | SEPARATE);
+        let Stored { location, head, .. } = state.found.record.filter(is_small)?;
+        let (_, bytes) = self.pages.contents(location, &head);
+        Some((bytes, head.expires_at()))
     }
 
     pub(in crate::store) const fn may_have_trees(&self) -> bool {

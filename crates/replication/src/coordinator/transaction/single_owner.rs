@@ -7,6 +7,7 @@ use crate::{
         CommandResult, SingleOwner,
         transaction::{Dependency, KeyRead, Observed, TransactionKey},
     },
+    intent::Content,
     key::Key,
     store::{LocalKey, Lookup, NotCommitted},
     version::Version,
@@ -44,6 +45,26 @@ impl SingleOwner<'_> {
             ..Observed::default()
         };
         Some((observed, hit))
+    }
+
+    /// Stores values of different keys without reading them, all or none. Returns `None` if that needs a transaction.
+    pub fn overwrite(&self, values: &[(Key, Content)]) -> Option<()> {
+        let version = self.context.version_at(self.wall_millis());
+        if self.is_ahead(version) || !values.iter().all(|(key, _)| self.owns(key)) {
+            return None;
+        }
+        let local = values.iter().map(|(key, content)| LocalKey {
+            key,
+            newest: None,
+            change: Some(Some(content)),
+            keeps_expiry: false,
+        });
+        self.context
+            .store
+            .commit(&Vec::from_iter(local), version, None)
+            .ok()?;
+        values.iter().for_each(|(key, _)| self.note_key(key));
+        Some(())
     }
 
     /// Stores all changes or none, if all keys are still as they were read. Returns their version. `holder` is set if the
