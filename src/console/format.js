@@ -55,10 +55,10 @@ export function encodeKey(text) {
 const hex = (byte) => byte.toString(16).padStart(2, '0');
 const escaped = (bytes) => [...bytes].map((byte) => `\\x${hex(byte)}`).join('');
 
-/** The text of valid UTF-8, or null. */
-export function utf8(bytes) {
+/** The text of valid UTF-8, or null. If the bytes are truncated, an incomplete last character is omitted. */
+export function utf8(bytes, isTruncated = false) {
   try {
-    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes);
+    return new TextDecoder('utf-8', { fatal: true, ignoreBOM: true }).decode(bytes, { stream: isTruncated });
   } catch {
     return null;
   }

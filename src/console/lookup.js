@@ -38,12 +38,12 @@ export function drawLookup() {
 function valueOf({ value, version }) {
   if (!value) return element('p', {}, 'This key has no value.');
   const bytes = format.fromBase64(value.beginning);
-  // Streaming holds back a character that the truncation has cut.
-  const text = new TextDecoder().decode(bytes, { stream: value.is_truncated });
-  const json = format.indentedJson(text);
+  const text = format.utf8(bytes, value.is_truncated);
+  const json = text === null ? null : format.indentedJson(text);
   const forms = new Map([['JSON', () => json], ['Text', () => text], ['Hex', () => format.hexDump(bytes)]]);
   if (json === null) forms.delete('JSON');
-  const best = text.includes('\ufffd') ? 'Hex' : [...forms.keys()][0];
+  if (text === null) forms.delete('Text');
+  const [best] = forms.keys();
   const form = forms.has(parameter('form')) ? parameter('form') : best;
   const left = value.expires_in_millis;
   const expiry = left === null ? 'never' : `${format.time(shown.at + left)}, in ${format.duration(left / 1000)}`;

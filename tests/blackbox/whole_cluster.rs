@@ -99,6 +99,7 @@ async fn hot_keys_are_reported() {
         .expect("an answer");
     let hot = &overview.json()["nodes"][0]["report"]["hot_keys"][0];
     assert_eq!(hot["key"], "celebrity", "{hot}");
+    assert_eq!(hot["key_base64"], "Y2VsZWJyaXR5", "{hot}");
     assert!(
         hot["share"].as_f64().is_some_and(|share| share > 0.9),
         "{hot}"

@@ -178,15 +178,27 @@ pub(crate) fn printable(text: &str) -> String {
     escaped
 }
 
-/// Formats bytes for a terminal: UTF-8 text with escaped control characters, and other bytes as `\xNN`.
+/// Formats bytes for a terminal. Invalid UTF-8 and control characters except line breaks and tabs become `\xNN` for each
+/// byte. So does a backslash that would look like the start of such an escape, so that different bytes give different texts.
 pub(crate) fn printable_bytes(bytes: &[u8]) -> String {
-    let mut escaped = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        escaped.push_str(&printable(chunk.valid()));
-        for byte in chunk.invalid() {
+    fn escape(bytes: &[u8], escaped: &mut String) {
+        for byte in bytes {
             // Writing to a string cannot fail.
             let _ = write!(escaped, "\\x{byte:02x}");
         }
+    }
+    let mut escaped = String::with_capacity(bytes.len());
+    for chunk in bytes.utf8_chunks() {
+        for (at, c) in chunk.valid().char_indices() {
+            let rest = &chunk.valid().as_bytes()[at..];
+            let is_ambiguous = matches!(rest, [b'\\', b'x', high, low, ..] if high.is_ascii_hexdigit() && low.is_ascii_hexdigit());
+            if is_ambiguous || (c.is_control() && c != '\n' && c != '\t') {
+                escape(&rest[..c.len_utf8()], &mut escaped);
+            } else {
+                escaped.push(c);
+            }
+        }
+        escape(chunk.invalid(), &mut escaped);
     }
     escaped
 }
@@ -203,6 +215,14 @@ mod tests {
         );
         assert_eq!(printable("grüße ✓"), "grüße ✓");
         assert_eq!(printable_bytes(b"ok\xff\xfe\x07"), "ok\\xff\\xfe\\x07");
+    }
+
+    #[test]
+    fn different_bytes_are_printed_as_different_texts() {
+        assert_eq!(printable_bytes(b"\x9b"), r"\x9b");
+        assert_eq!(printable_bytes("\u{9b}".as_bytes()), r"\xc2\x9b");
+        assert_eq!(printable_bytes(br"\x9b"), r"\x5cx9b");
+        assert_eq!(printable_bytes(br#"a\\b\"\xy"#), r#"a\\b\"\xy"#);
     }
 
     #[test]

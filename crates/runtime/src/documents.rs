@@ -4,6 +4,7 @@ pub mod explanation;
 pub mod history;
 pub mod usage;
 
+use base64::{Engine as _, prelude::BASE64_URL_SAFE_NO_PAD};
 use serde_json::{Value, json};
 use shard_cache_proto::cluster::{Member, NodeReport, StatusResponse};
 
@@ -61,6 +62,7 @@ fn report_document(report: &NodeReport) -> Value {
         .map(|hot| {
             json!({
                 "key": (!hot.key.is_empty()).then(|| String::from_utf8_lossy(&hot.key)),
+                "key_base64": (!hot.key.is_empty()).then(|| BASE64_URL_SAFE_NO_PAD.encode(&hot.key)),
                 "hash": format!("{:016x}", hot.hash),
                 "share": hot.share,
             })

@@ -10,11 +10,14 @@ use super::{
 };
 use crate::value::Value;
 
+/// The beginning of an object's key whose rest is the base64 of a name.
+const ENCODED_NAME_PREFIX: &str = "\u{fffd}base64:";
+
 /// Formats a collection as JSON. Returns `None` for plain strings and malformed values.
 ///
 /// A hash becomes an object, a list or set an array of strings, and a sorted set an object of members and scores.
 /// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. The keys of
-/// an object must be strings, so invalid bytes in them become the Unicode replacement character.
+/// an object must be strings, so such a name becomes U+FFFD, `base64:` and its base64.
 ///
 /// A stream becomes an object of ids and objects. `now_millis` is the hybrid time, at which fields of a hash expire.
 pub fn to_json(value: &Value, now_millis: u64) -> Option<String> {
@@ -92,8 +95,7 @@ pub fn page_to_json(
 }
 
 fn object<T>(entries: impl Iterator<Item = (Bytes, T)>, json: fn(T) -> Json) -> Option<String> {
-    let name = |name: Bytes| String::from_utf8_lossy(&name).into_owned();
-    let entries = entries.map(|(member, value)| (name(member), json(value)));
+    let entries = entries.map(|(member, value)| (name(&member), json(value)));
     let mut bytes = Vec::new();
     Serializer::new(&mut bytes).collect_map(entries).ok()?;
     String::from_utf8(bytes).ok()
@@ -102,9 +104,7 @@ fn object<T>(entries: impl Iterator<Item = (Bytes, T)>, json: fn(T) -> Json) -> 
 fn stream_entries<'a>(entries: impl Iterator<Item = StreamEntry<'a>>) -> Option<String> {
     object(entries.map(|it| (it.id.to_string().into(), it)), |entry| {
         let mut parts = entry.parts();
-        let fields = std::iter::from_fn(|| {
-            Some((String::from_utf8_lossy(parts.next()?), text(parts.next()?)))
-        });
+        let fields = std::iter::from_fn(|| Some((name(parts.next()?), text(parts.next()?))));
         fields.collect()
     })
 }
@@ -114,6 +114,15 @@ fn array(elements: impl Iterator<Item = Bytes>) -> Option<String> {
     let mut bytes = Vec::new();
     Serializer::new(&mut bytes).collect_seq(elements).ok()?;
     String::from_utf8(bytes).ok()
+}
+
+/// The key of a JSON object for a field or member. Text that begins with the prefix of encoded names is encoded too, so
+/// that different names have different keys.
+fn name(bytes: &[u8]) -> String {
+    match str::from_utf8(bytes) {
+        Ok(text) if !text.starts_with(ENCODED_NAME_PREFIX) => text.to_owned(),
+        _ => format!("{ENCODED_NAME_PREFIX}{}", BASE64_STANDARD.encode(bytes)),
+    }
 }
 
 fn text(bytes: &[u8]) -> Json {

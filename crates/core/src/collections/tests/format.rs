@@ -175,7 +175,7 @@ fn collections_have_a_json_form() {
     hash.insert(b"a\xff", b"\xff");
     assert_eq!(
         json(hash.into_value()),
-        r#"{"b":"\"text\"","a�":{"base64":"/w=="}}"#
+        r#"{"b":"\"text\"","�base64:Yf8=":{"base64":"/w=="}}"#
     );
     let mut list = List::default();
     list.push_back(b"b");
