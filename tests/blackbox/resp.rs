@@ -95,6 +95,47 @@ async fn until_metric(node: &NodeProcess, name: &str, expected: u64) {
 }
 
 #[tokio::test]
+async fn binary_names_stay_distinct_in_json() {
+    let cluster = Cluster::shared().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    // The last two names are text: the replacement character, and the encoded form of the first name.
+    let names = [r"\xff", r"\xfe", "\u{fffd}", "\u{fffd}base64:/w=="];
+    let fields = names.map(|it| format!("\"{it}\" v")).join(" ");
+    let members = names.map(|it| format!("1 \"{it}\"")).join(" ");
+    let commands =
+        format!("HSET names:h {fields}\r\nZADD names:z {members}\r\nXADD names:x 1-1 {fields}\r\n");
+    connection
+        .expect(commands, ":4\r\n:4\r\n$3\r\n1-1\r\n")
+        .await;
+    let expected = [
+        "\u{fffd}",
+        "\u{fffd}base64:/g==",
+        "\u{fffd}base64:/w==",
+        "\u{fffd}base64:77+9YmFzZTY0Oi93PT0=",
+    ];
+    for (key, pointer) in [("h", ""), ("z", ""), ("x", "/1-1")] {
+        for query in ["", "?cursor=0"] {
+            let path = format!("/v1/keys/names:{key}{query}");
+            let json = cluster[1].http(&path).await.expect("a response").json();
+            let object = json.pointer(pointer).and_then(|it| it.as_object());
+            let mut found = Vec::from_iter(object.expect("an object").keys());
+            found.sort();
+            assert_eq!(found, expected, "{path}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn object_idletime_fails_for_a_key_with_a_value() {
+    let cluster = Cluster::shared().await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let commands = "OBJECT IDLETIME idle:a\r\nSET idle:a 1\r\n";
+    connection.expect(commands, "$-1\r\n+OK\r\n").await;
+    let reply = connection.line("OBJECT IDLETIME idle:a").await;
+    assert!(reply.contains("idle time not tracked"), "{reply}");
+}
+
+#[tokio::test]
 async fn redis_commands_at_one_node_are_visible_at_all_nodes_and_over_all_protocols() {
     let cluster = Cluster::shared().await;
     let mut first = Connection::to(&cluster[0]).await;

@@ -141,6 +141,12 @@ def counted(theirs: Reply, ours: Reply, _sent: Sent) -> bool:
     return theirs.number is not None and ours.number is not None and theirs.number >= 0 <= ours.number
 
 
+def untracked(theirs: Reply, ours: Reply, _sent: Sent) -> bool:
+    """Accepts the error that Redis has for policies without idle times."""
+    text = b"ERR An LFU maxmemory policy is selected, idle time not tracked."
+    return theirs.number is not None and ours.kind == b"-" and ours.data.startswith(text)
+
+
 def greeting(theirs: Reply, ours: Reply, _sent: Sent) -> bool:
     """Accepts different values of the same type for `version` and `id`."""
     def known(reply: Reply) -> tuple[object, ...]:
@@ -182,8 +188,7 @@ def about(theirs: Reply, ours: Reply, _sent: Sent) -> bool:
 
 
 def nearly(theirs: Reply, ours: Reply, sent: Sent) -> bool:
-    """Accepts rounding differences between 64-bit and 80-bit floats, and different texts for the same float. In arrays, all
-    elements must be equal or such floats."""
+    """Accepts different texts for the same float. In arrays, all elements must be equal or such floats."""
     if theirs.kind != ours.kind:
         return False
     if theirs.items:
@@ -222,14 +227,14 @@ ALLOWED = [
     Allowed("SPOP|SRANDMEMBER|HRANDFIELD|ZRANDMEMBER|RANDOMKEY", "the members are random", random_members),
     Allowed("INFO", "a node describes itself", description),
     Allowed("OBJECT ENCODING", "a node names the encoding of a new value", encoding),
-    Allowed("OBJECT (REFCOUNT|IDLETIME)", "a node does not count them", counted),
+    Allowed("OBJECT REFCOUNT", "a node shares no values between keys", counted),
+    Allowed("OBJECT IDLETIME", "a node keeps no access times", untracked),
     Allowed("CONFIG GET", "the order is not defined", same_members),
     Allowed("COMMAND( INFO)?", "a node describes its own commands", commands),
     Allowed("COMMAND COUNT", "a node has fewer commands", positive),
     Allowed("HELLO", "the version and the connection id differ", greeting),
     Allowed("CLIENT ID", "the connection id differs", positive),
     Allowed("MEMORY USAGE", "the memory layout differs", positive),
-    Allowed("INCRBYFLOAT", "floats have 64 bits, not 80", nearly),
     Allowed("B?Z(POPMIN|POPMAX|MPOP)|Z(ADD|INCRBY|M?SCORE|(REV)?RANGE(BYSCORE)?|UNION|INTER|DIFF)",
             "the same score can have different texts", nearly),
     Allowed("SETRANGE|SETBIT|BITFIELD", "the maximum size differs", too_large),

@@ -13,8 +13,7 @@ import syntax
 
 Words = list[bytes]
 
-# The keys that only ever hold values of one type. The numbers in `real` have the same value as 64-bit and as 80-bit floats.
-# The members of `equal` have the same score.
+# The keys that only ever hold values of one type. The members of `equal` have the same score.
 KEYS = {"string": [b"s1", b"s2"], "number": [b"n"], "real": [b"f"], "hash": [b"h1", b"h2"], "list": [b"l1", b"l2"],
         "set": [b"t1", b"t2"], "sorted": [b"z1", b"z2"], "equal": [b"e"]}
 # Keys for values of all types.
@@ -32,8 +31,9 @@ UNUSUAL_CHANCE = 0.03
 # Keys with this ending get only numbers as members, so that SORT succeeds.
 NUMBERS_END = b"2"
 NUMBERS = [b"1", b"2", b"10", b"-3", b"2.5", b"1e2"]
-# Numbers whose sums have the same value as 64-bit and as 80-bit floats, and invalid ones.
-DECIMALS = [b"0", b"1", b"-1", b"0.5", b"-0.25", b"1.5e2", b"100", b"3.0", b"-7", b"2.75", b"x", b"nan", b"inf", b""]
+# Numbers for INCRBYFLOAT, and invalid ones. None is out of range, because Redis would keep `errno` and fail the next SORT.
+DECIMALS = [b"0", b"1", b"-1", b"0.5", b"-0.25", b"1.5e2", b"100", b"3.0", b"-7", b"2.75", b"0.1", b"-0.7", b"1e-17",
+            b"9007199254740993", b"0x1.8p1", b"x", b"nan", b"inf", b""]
 # The words for other arguments.
 WORDS = {
     # Redis keeps the order of the fields only if all names and values are short.

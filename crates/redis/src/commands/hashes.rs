@@ -16,7 +16,8 @@ use crate::{
     collections::{Collection as _, Hash},
     wire::{
         fault::Fault,
-        numbers::{added_float, float, integer},
+        long_double::LongDouble,
+        numbers::integer,
         parser::Arguments,
         reply::{OK, Reply},
     },
@@ -108,7 +109,7 @@ const HASHES: Group = Group {
         })
         .options("MATCH COUNT NOVALUES"),
     ],
-    differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB, or the size of the collection. `HINCRBYFLOAT` has the precision of `INCRBYFLOAT`.",
+    differences: "The pattern of `HSCAN` can have at most 256 bytes if it contains `*`. `HRANDFIELD` accepts negative counts down to -16,384. A reply of `HMGET` or `HRANDFIELD` with repeated fields can have at most 8 MiB, or the size of the collection.",
 };
 
 /// A command that only reads a hash.
@@ -175,17 +176,17 @@ fn increment(command: &Arguments) -> ParseResult {
 }
 
 fn increment_float(command: &Arguments) -> ParseResult {
-    let (name, increment) = (command.bytes(2), float(command.get(3))?);
+    let (name, increment) = (command.bytes(2), LongDouble::parse(command.get(3))?);
     if !increment.is_finite() {
         return Err(Fault::Other("ERR value is NaN or Infinity"));
     }
     on_key(command, move |entry| {
         let hash = entry.hash()?;
         let present = match hash.get(&name) {
-            None => 0.0,
-            Some(value) => float(&value).map_err(|_| Fault::HashNoFloat)?,
+            None => LongDouble::ZERO,
+            Some(value) => LongDouble::parse(&value).map_err(|_| Fault::HashNoFloat)?,
         };
-        let sum = added_float(present, increment)?;
+        let sum = present.sum_text(increment)?;
         put_field(entry, hash, &name, &sum)?;
         Ok(Reply::Bytes(sum))
     })

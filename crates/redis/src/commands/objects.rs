@@ -26,7 +26,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
             .keys(2, 2, 1)
             .options("DOCTOR STATS USAGE"),
     ],
-    differences: "`OBJECT ENCODING` returns the encoding that Redis would choose for a new value with the same contents. `OBJECT REFCOUNT` always returns 1, and `OBJECT IDLETIME` always 0. `MEMORY STATS` and `MEMORY DOCTOR` [describe the node that replies](redis-monitoring.md#memory).",
+    differences: "`OBJECT ENCODING` returns the encoding that Redis would choose for a new value with the same contents. `OBJECT REFCOUNT` always returns 1. Nodes keep no access times, so `OBJECT IDLETIME` fails, as in Redis with an LFU policy. `OBJECT FREQ` fails too. `MEMORY STATS` and `MEMORY DOCTOR` [describe the node that replies](redis-monitoring.md#memory).",
 }];
 
 // Limits of the compact encodings in Redis 7.4, with its default settings.
@@ -60,7 +60,12 @@ fn object(command: &Arguments) -> ParseResult {
     let look: fn(&Entry) -> Result<Reply, Fault> = match part.name.as_str() {
         "encoding" => |entry| Ok(encoding(entry)?.map_or(Reply::Null, Reply::text)),
         "refcount" => |_| Ok(Reply::Integer(1)),
-        "idletime" => |_| Ok(Reply::Integer(0)),
+        "idletime" => |_| {
+            Err(Fault::Other(
+                "ERR An LFU maxmemory policy is selected, idle time not tracked. Please note that when switching \
+                 between policies at runtime LRU and LFU data will take some time to adjust.",
+            ))
+        },
         "freq" => |_| {
             Err(Fault::Other(
                 "ERR An LFU maxmemory policy is not selected, access frequency not tracked. Please note that when switching \

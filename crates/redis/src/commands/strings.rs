@@ -18,7 +18,8 @@ use super::{
 use crate::store::Value;
 use crate::wire::{
     fault::Fault,
-    numbers::{added_float, float, integer, integer_text},
+    long_double::{self, LongDouble},
+    numbers::{integer, integer_text},
     parser::Arguments,
     reply::streamed::substring,
     reply::{OK, Reply},
@@ -94,7 +95,7 @@ pub(crate) const GROUPS: &[Group] = &[
             }),
             write("incrbyfloat", 3, increment_float),
         ],
-        differences: "`INCRBYFLOAT` computes with 64-bit floats. Those of Redis are more precise.",
+        differences: "None.",
     },
     Group {
         commands: &[
@@ -229,11 +230,18 @@ fn increment(command: &Arguments, increment: i64) -> ParseResult {
 }
 
 fn increment_float(command: &Arguments) -> ParseResult {
-    let increment = float(command.get(2));
+    let increment = LongDouble::parse(command.get(2));
     on_key(command, move |entry| {
-        let present = entry.bytes()?.map_or(Ok(0.0), |value| float(&value))?;
+        let present = match entry.string()? {
+            None => LongDouble::ZERO,
+            // A long string is rejected without a copy.
+            Some(value) if value.size() > long_double::TEXT_BYTES_MAX => {
+                return Err(Fault::NoFloat);
+            }
+            Some(value) => LongDouble::parse(&value.slice(0..value.size()))?,
+        };
         // If the key has the wrong type and the increment is invalid, the reply is the type error, as in Redis.
-        let sum = added_float(present, increment.clone()?)?;
+        let sum = present.sum_text(increment.clone()?)?;
         store(entry, sum.clone())?;
         Ok(Reply::Bytes(sum))
     })

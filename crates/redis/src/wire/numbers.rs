@@ -54,20 +54,6 @@ pub(crate) fn float(given: &[u8]) -> Result<f64, Fault> {
         .ok_or(Fault::NoFloat)
 }
 
-/// The sum as text without an exponent: all digits of a whole number, otherwise as few as needed.
-pub(crate) fn added_float(present: f64, increment: f64) -> Result<Bytes, Fault> {
-    let sum = present + increment;
-    if !sum.is_finite() {
-        return Err(Fault::NotFinite);
-    }
-    let text = if sum.fract() == 0.0 {
-        format!("{sum:.0}")
-    } else {
-        format!("{sum}")
-    };
-    Ok(text.into())
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
