@@ -35,7 +35,7 @@ use self::{
     clients::{Client, Clients},
     commands::entry::Caller,
     connection::{Connection, unread::UnreadBudget},
-    execute::{blocking::Waiters, transactions::scheduler::Scheduler},
+    execute::{blocking::Waiters, scripts::BusyScripts, transactions::scheduler::Scheduler},
     scripts::cache::Scripts,
     wire::reply::Protocol,
 };
@@ -62,6 +62,7 @@ pub struct Port {
     /// The nodes that Sentinel and cluster clients may use.
     pub(crate) discovery: discovery::Discovery,
     scripts: Arc<Scripts>,
+    busy_scripts: BusyScripts,
     /// The clients that wait in blocking commands.
     waiters: Waiters,
     transactions: Scheduler,
@@ -97,6 +98,7 @@ impl Port {
             guard,
             number,
             discovery: discovery::Discovery::default(),
+            busy_scripts: BusyScripts::default(),
             waiters: Waiters::default(),
             transactions: Scheduler::default(),
             seed: AtomicU64::new(seed),

@@ -322,6 +322,7 @@ async fn redis_clients_must_authenticate_and_lose_access_with_their_user() {
         ("DBSIZE", "-NOPERM"),
         ("FLUSHALL", "-NOPERM"),
         ("SCRIPT FLUSH", "-NOPERM"),
+        ("SCRIPT KILL", "-NOPERM"),
         ("KEYS *", "-NOPERM"),
         ("KEYS shop:*", "*1"),
         ("PING", "+PONG"),

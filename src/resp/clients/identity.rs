@@ -58,7 +58,8 @@ pub(in crate::resp) fn authorize_question(
         | Question::SetEvents(_)
         | Question::Flush
         | Question::FlushAll
-        | Question::FlushScripts => access.all_keys(),
+        | Question::FlushScripts
+        | Question::KillScripts => access.all_keys(),
         Question::LoadScript(_) | Question::AreLoaded(_) => Ok(()),
         Question::Channels(command) => match command {
             ChannelCommand::Publish(channel, _) | ChannelCommand::Reach(channel) => {

@@ -97,6 +97,7 @@ impl Requests {
                 self.route.guard.notifications.set_event_flags(flags).await;
                 return OK;
             }
+            Question::KillScripts => return self.route.port.kill_scripts().await,
             Question::FlushScripts => return self.flush_scripts(&self.route.port.scripts).await,
         };
         answer.unwrap_or_else(|refusal| refused(&refusal))

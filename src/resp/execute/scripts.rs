@@ -7,6 +7,8 @@
 
 mod answers;
 mod host;
+mod kill;
+mod load_time;
 mod work;
 
 use std::sync::{Arc, OnceLock};
@@ -14,7 +16,11 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use shard_cache_proto::peer::forward;
 
-pub(in crate::resp) use self::host::TransactionState;
+pub(in crate::resp) use self::{
+    host::TransactionState,
+    kill::{BusyScripts, KillState},
+    load_time::LoadTime,
+};
 use self::{
     host::{Keyspace, SingleKey},
     work::ScriptWork,
@@ -70,6 +76,9 @@ pub(in crate::resp) struct ScriptStep {
     access: Access,
     /// The seed of `math.random` if the script runs as a transaction. All runs of this call use it.
     seed: u64,
+    /// Whether SCRIPT KILL may stop the script. The sequencer may not, because the origin could execute the script again.
+    is_killable: bool,
+    pub(in crate::resp) kill_state: KillState,
 }
 
 impl std::fmt::Debug for ScriptStep {
@@ -112,6 +121,8 @@ impl ScriptStep {
             database,
             access,
             seed: port.next_seeds(),
+            is_killable: call.is_killable,
+            kill_state: KillState::default(),
         })
     }
 
@@ -121,7 +132,15 @@ impl ScriptStep {
             Some(script) if !state.work.is_exceeded() && !state.work.is_run_long() => script,
             _ => return (Fault::NoScript.into(), state),
         };
-        let messages = state.messages.len();
+        if self.kill_state.is_killed() {
+            return (self.killed_reply(), state);
+        }
+        let is_killable = self.is_killable && state.is_killable;
+        let kill_state = (is_killable && state.work.is_on_separate_thread()).then(|| {
+            self.kill_state.set_busy(&self.port.busy_scripts);
+            self.kill_state.clone()
+        });
+        let (messages, missing_keys) = (state.messages.len(), state.workspace.missing_keys());
         state.workspace.begin_script();
         let host = Keyspace {
             port: Arc::clone(&self.port),
@@ -130,14 +149,18 @@ impl ScriptStep {
             is_read_only: self.is_read_only(script),
             work: state.work.of_next_script(),
             state,
-
             questions: 0,
+            lacks_answers: false,
+            kill_state,
             seed: self.seed,
         };
         let (
             result,
             Keyspace {
-                mut state, work, ..
+                mut state,
+                work,
+                lacks_answers,
+                ..
             },
         ) = lua::run(script, &self.names, &self.arguments, host);
         state.workspace.end_script(result.is_err());
@@ -148,8 +171,37 @@ impl ScriptStep {
         if result.is_err() && !work.is_long() && state.workspace.has_missing() {
             state.workspace.request_listed(state.answers.take_listed());
         }
+        if lacks_answers && work.is_past_limit() {
+            state.answers.postpone_excess();
+        }
+        let is_complete = !lacks_answers && state.workspace.missing_keys() == missing_keys;
+        if is_complete && work.is_short() {
+            self.kill_state.set_idle();
+        } else if is_killable {
+            self.kill_state.set_busy(&self.port.busy_scripts);
+        }
         state.work.add(&work);
         (result.unwrap_or_else(|error| Reply::error(error.0)), state)
+    }
+
+    #[cold]
+    fn killed_reply(&self) -> Reply {
+        let digest = self.script.get().map_or("", |it| &it.digest);
+        Reply::error(format!(
+            "ERR Script killed by user with SCRIPT KILL... script: {digest}"
+        ))
+    }
+
+    /// Prevents a kill before the script is executed as an update or by the sequencer.
+    ///
+    /// # Errors
+    /// The reply to the client, if the script is already killed.
+    pub(in crate::resp) fn begin_commit(&self) -> Result<(), Reply> {
+        self.kill_state.begin_commit();
+        if self.kill_state.is_killed() {
+            return Err(self.killed_reply());
+        }
+        Ok(())
     }
 
     /// The size of the text and the arguments in bytes. `None` if the text has not been found.
@@ -219,6 +271,8 @@ impl ScriptStep {
             database: Database::new(call.database.try_into().ok()?)?,
             access: rights.map_or(Access::Open, Access::of_rights),
             seed: call.seed,
+            is_killable: false,
+            kill_state: KillState::default(),
         })
     }
 

@@ -225,6 +225,10 @@ impl Requests {
         if let Err(reply) = self.find_script(&script).await {
             return reply;
         }
+        // The script may have been killed in the failed transaction of its pipeline.
+        if let Err(reply) = script.begin_commit() {
+            return reply;
+        }
         if may_be_update && let Some((key, call)) = script.call() {
             let (key, function) = (key.clone(), KeyFunction::single(call, caller));
             let reply = if !function.is_write() {

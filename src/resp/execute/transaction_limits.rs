@@ -15,10 +15,13 @@ pub(in crate::resp) const VALUE_BYTES_MAX: RangeInclusive<usize> = 64 << 20..=12
 pub(in crate::resp) const MESSAGE_BYTES_MAX: usize = 8 << 20;
 /// Maximum number of keys in an atomic part of MSET or DEL, and that a script deletes atomically.
 pub(in crate::resp) const ATOMIC_KEYS_MAX: usize = 10_000;
-/// The time for the runs of an attempt. Each key and each reply that its scripts need adds to it.
+/// The time for the runs of an attempt, apart from `LOAD_TIME`. Each key that its scripts need adds to it.
 pub(in crate::resp) const RUNS_TIME: Duration = Duration::from_secs(10);
 pub(in crate::resp) const TIME_PER_KEY: Duration = Duration::from_millis(1);
-pub(in crate::resp) const TIME_PER_ANSWER: Duration = Duration::from_millis(10);
+/// The time that an attempt may wait for the replies to questions, and for the single keys of a long run. The error message repeats
+/// it. The time of its longest SCAN iteration, and of its waits for keys with a value, adds to it `LOAD_TIME_FACTOR` times.
+pub(in crate::resp) const LOAD_TIME: Duration = Duration::from_secs(10);
+pub(in crate::resp) const LOAD_TIME_FACTOR: u32 = 4;
 /// A node retries a transaction whose keys other clients keep changing for this long, and at least `ATTEMPTS_MIN` times. The
 /// client then gets `Fault::Contended`, whose message repeats this time.
 pub(in crate::resp) const RETRY_TIME: Duration = Duration::from_secs(10);

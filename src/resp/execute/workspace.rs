@@ -234,6 +234,10 @@ impl Workspace {
         !self.missing.is_empty()
     }
 
+    pub(in crate::resp) fn missing_keys(&self) -> usize {
+        self.missing.len()
+    }
+
     /// Takes the missing keys: their places, and what is needed of them.
     pub(in crate::resp) fn take_missing(&mut self) -> SmallVec<[(usize, Need); 4]> {
         let missing = std::mem::take(&mut self.missing).into_iter();

@@ -114,6 +114,8 @@ pub enum Question {
     /// Whether scripts with these digests are loaded.
     AreLoaded(Vec<String>),
     FlushScripts,
+    /// SCRIPT KILL, which concerns only the node that receives it.
+    KillScripts,
     /// CONFIG SET notify-keyspace-events.
     SetEvents(EventFlags),
     Channels(ChannelCommand),
@@ -252,6 +254,8 @@ pub struct ScriptCall {
     pub arguments: Vec<Bytes>,
     /// EVAL_RO and EVALSHA_RO: the script must not write.
     pub is_read_only: bool,
+    /// Whether SCRIPT KILL may stop the script. It may not if the script implements a command such as SORT.
+    pub is_killable: bool,
 }
 
 #[derive(Clone, PartialEq, Eq, Debug)]

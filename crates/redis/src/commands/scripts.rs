@@ -27,7 +27,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
         }),
         other("script", -2, script).options("EXISTS FLUSH KILL LOAD"),
     ],
-    differences: "If a [script](#scripts) fails, none of its changes is stored. Scripts may use keys that the command does not name. They cannot run `FLUSHALL` and `FLUSHDB`. `SCRIPT KILL` always replies that no script is running.",
+    differences: "If a [script](#scripts) fails, none of its changes is stored. Scripts may use keys that the command does not name. They cannot run `FLUSHALL` and `FLUSHDB`. `SCRIPT KILL` also stops scripts that have written.",
 }];
 
 fn digest(command: &Arguments) -> ScriptName {
@@ -47,6 +47,7 @@ fn eval(command: &Arguments, script: ScriptName, is_read_only: bool) -> ParseRes
         keys: (3..first).map(|place| command.bytes(place)).collect(),
         arguments: command.bytes_from(first),
         is_read_only,
+        is_killable: true,
     })))
 }
 
@@ -74,7 +75,7 @@ fn script(command: &Arguments) -> ParseResult {
         }
         "kill" => {
             part.check(2)?;
-            return Err(Fault::Other("NOTBUSY No scripts in execution right now."));
+            Question::KillScripts
         }
         _ => return Err(part.unknown()),
     }))

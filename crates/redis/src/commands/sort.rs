@@ -177,6 +177,7 @@ impl Options {
         ScriptCall {
             script: ScriptName::Text(Bytes::from_static(SCRIPT)),
             is_read_only: self.destination.is_none(),
+            is_killable: false,
             keys: [key].into_iter().chain(self.destination).collect(),
             arguments,
         }

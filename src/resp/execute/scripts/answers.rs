@@ -3,51 +3,82 @@
 //! A run that lacks a reply gets a placeholder, and is repeated. For SCAN, the node reads ahead a growing number of pages. A
 //! loop over all pages thus needs only a logarithmic number of runs, whose total cost is linear.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::BTreeMap,
+    iter::{from_fn, once},
+    time::Duration,
+};
 
 use bytes::Bytes;
 
+use super::load_time::LoadTime;
 use crate::{
     key::{Database, Key},
     resp::{
-        commands::command::Question,
+        commands::command::{ChannelCommand, Question},
         execute::{
             pending_keys::listed_names,
             requests::Requests,
+            transaction_limits::CONCURRENT_REQUESTS,
             workspace::{UNDECLARED_BYTES, Workspace},
         },
-        wire::reply::Reply,
+        push::pubsub,
+        wire::{fault::Fault, reply::Reply},
     },
     workers::yield_to_ready_tasks,
 };
 
 /// Each time that a run lacks a page, the node reads this many times as many pages as before.
 const PAGES_GROWTH: usize = 4;
+/// After a script has timed out on placeholders, the node asks only this many questions. The number grows by a factor each time.
+const QUOTA_MIN: usize = 64;
+const QUOTA_GROWTH: usize = 8;
 
 /// A database, and the arguments of a command.
 pub(super) type Asked = (Database, Vec<Bytes>);
 
+enum Answer {
+    Missing,
+    /// The node asks the question only if another run needs it.
+    Postponed,
+    Known(Reply),
+}
+
 #[derive(Default)]
 pub(in crate::resp) struct Answers {
-    /// `None` while a question is missing.
-    replies: BTreeMap<Asked, Option<Reply>>,
+    replies: BTreeMap<Asked, Answer>,
     missing: Vec<(Asked, Question)>,
     /// The questions whose replies list keys that no run has been prepared for.
     listings: Vec<Asked>,
     /// Number of pages that the node has read for the last missing page.
     pages: usize,
+    /// Number of questions that [`Self::postpone_excess`] has last kept.
+    quota: usize,
+    has_asked: bool,
 }
 
 impl Answers {
     pub(super) fn get(&self, asked: &Asked) -> Option<&Reply> {
-        self.replies.get(asked)?.as_ref()
+        match self.replies.get(asked)? {
+            Answer::Known(reply) => Some(reply),
+            Answer::Missing | Answer::Postponed => None,
+        }
     }
 
     /// Notes a question as missing.
     pub(super) fn request(&mut self, asked: Asked, question: Question, workspace: &mut Workspace) {
-        if !self.replies.contains_key(&asked) {
-            self.insert(&asked, None, workspace);
+        if matches!(self.replies.get(&asked), None | Some(Answer::Postponed)) {
+            self.set(&asked, Answer::Missing, workspace);
             self.missing.push((asked, question));
+        }
+    }
+
+    /// Keeps only the first missing questions. Call this if a script has timed out on placeholders. It may be in a loop that an
+    /// early reply ends.
+    pub(super) fn postpone_excess(&mut self) {
+        self.quota = self.quota.saturating_mul(QUOTA_GROWTH).max(QUOTA_MIN);
+        for (asked, _) in self.missing.drain(self.quota.min(self.missing.len())..) {
+            self.replies.insert(asked, Answer::Postponed);
         }
     }
 
@@ -55,13 +86,13 @@ impl Answers {
         !self.missing.is_empty()
     }
 
-    pub(in crate::resp) fn len(&self) -> usize {
-        self.replies.len()
+    fn insert(&mut self, asked: &Asked, reply: Reply, workspace: &mut Workspace) {
+        workspace.charge(reply.encoded_bytes());
+        self.set(asked, Answer::Known(reply), workspace);
     }
 
-    fn insert(&mut self, asked: &Asked, reply: Option<Reply>, workspace: &mut Workspace) {
-        workspace.charge(reply.as_ref().map_or(0, Reply::encoded_bytes));
-        if self.replies.insert(asked.clone(), reply).is_none() {
+    fn set(&mut self, asked: &Asked, answer: Answer, workspace: &mut Workspace) {
+        if self.replies.insert(asked.clone(), answer).is_none() {
             workspace.charge(asked.1.iter().map(Bytes::len).sum::<usize>() + UNDECLARED_BYTES);
         }
     }
@@ -71,7 +102,7 @@ impl Answers {
         let replies = &self.replies;
         self.listings.drain(..).flat_map(move |asked| {
             let names = match replies.get(&asked) {
-                Some(Some(Reply::Array(page))) => match &page[..] {
+                Some(Answer::Known(Reply::Array(page))) => match &page[..] {
                     [_, Reply::Array(names)] => &names[..],
                     names => names,
                 },
@@ -81,46 +112,122 @@ impl Answers {
         })
     }
 
-    /// Asks the missing questions, until the workspace is too large or `is_late`.
+    /// Asks the missing questions, until the workspace is too large.
+    ///
+    /// # Errors
+    /// If a question remains after the time is used up.
     pub(in crate::resp) async fn load(
         &mut self,
         requests: &Requests,
         workspace: &mut Workspace,
-        is_late: impl Fn(usize) -> bool,
-    ) {
-        for (mut asked, mut question) in std::mem::take(&mut self.missing) {
-            let is_scan = asked.1[0].eq_ignore_ascii_case(b"scan");
-            let lists_keys = is_scan || matches!(question, Question::Keys(_));
-            // Only a later page shows that the script is in a loop.
-            let is_loop =
-                matches!(&question, Question::Scan(options) if is_scan && options.cursor != 0);
-            if is_loop {
-                self.pages = self.pages.max(1).saturating_mul(PAGES_GROWTH);
+        time: &mut LoadTime,
+    ) -> Result<(), Fault> {
+        let mut missing = std::mem::take(&mut self.missing).into_iter().peekable();
+        while let Some((asked, question)) = missing.next().filter(|_| !workspace.is_too_large()) {
+            // The node may have read the page ahead.
+            if self.get(&asked).is_some() {
+                continue;
             }
-            for _ in 0..if is_loop { self.pages } else { 1 } {
-                if workspace.is_too_large() || is_late(self.len()) {
-                    return;
-                }
-                let reply = requests
-                    .with_new_deadline()
-                    .ask_cluster(asked.0, question.clone())
+            time.check()?;
+            if count_of(&question).is_none() {
+                self.load_pages(asked, question, requests, workspace, time)
                     .await;
-                let next = next_cursor(&reply);
-                self.insert(&asked, Some(reply), workspace);
-                self.listings.extend(lists_keys.then(|| asked.clone()));
-                let (Question::Scan(options), Some((cursor, text)), true) =
-                    (&mut question, next, is_scan)
-                else {
-                    break;
-                };
-                (options.cursor, asked.1[1]) = (cursor, text);
-                if self.replies.contains_key(&asked) {
-                    break;
-                }
-                // On a single node, a page is read without waiting.
-                yield_to_ready_tasks().await;
+                continue;
+            }
+            let next_count = || missing.next_if(|it| count_of(&it.1).is_some());
+            let counts = once((asked, question)).chain(from_fn(next_count));
+            let counts = counts.take(CONCURRENT_REQUESTS).collect();
+            self.load_counts(counts, requests, workspace, time).await;
+        }
+        Ok(())
+    }
+
+    /// Asks concurrently for the numbers of subscribers of channels.
+    async fn load_counts(
+        &mut self,
+        counts: Vec<(Asked, Question)>,
+        requests: &Requests,
+        workspace: &mut Workspace,
+        time: &mut LoadTime,
+    ) {
+        let commands = counts
+            .iter()
+            .filter_map(|it| count_of(&it.1).cloned())
+            .collect();
+        let replies =
+            pubsub::execute_all(&requests.route.guard, requests.trace.as_deref(), commands);
+        let (replies, taken) = self.timed(requests, replies).await;
+        time.note_question(taken);
+        for ((asked, _), reply) in counts.iter().zip(replies) {
+            self.insert(asked, reply, workspace);
+        }
+    }
+
+    /// Asks one question. For SCAN, also reads further pages.
+    async fn load_pages(
+        &mut self,
+        mut asked: Asked,
+        mut question: Question,
+        requests: &Requests,
+        workspace: &mut Workspace,
+        time: &mut LoadTime,
+    ) {
+        let is_scan = asked.1[0].eq_ignore_ascii_case(b"scan");
+        let lists_keys = is_scan || matches!(question, Question::Keys(_));
+        // Only a later page shows that the script is in a loop.
+        let is_loop =
+            matches!(&question, Question::Scan(options) if is_scan && options.cursor != 0);
+        if is_loop {
+            self.pages = self.pages.max(1).saturating_mul(PAGES_GROWTH);
+        }
+        for _ in 0..if is_loop { self.pages } else { 1 } {
+            let renewed = requests.with_new_deadline();
+            let reply = renewed.ask_cluster(asked.0, question.clone());
+            let (reply, taken) = self.timed(requests, reply).await;
+            let next = next_cursor(&reply);
+            self.insert(&asked, reply, workspace);
+            self.listings.extend(lists_keys.then(|| asked.clone()));
+            let (Question::Scan(options), Some((cursor, text)), true) =
+                (&mut question, next, is_scan)
+            else {
+                time.note_question(taken);
+                return;
+            };
+            time.note_page(asked.0, options.cursor, cursor, taken);
+            (options.cursor, asked.1[1]) = (cursor, text);
+            if self.get(&asked).is_some() || workspace.is_too_large() || time.check().is_err() {
+                return;
             }
         }
+    }
+
+    /// Returns the output of `ask`, and the time that it took. A single node answers without waiting, so other tasks run between
+    /// two questions.
+    async fn timed<T>(
+        &mut self,
+        requests: &Requests,
+        ask: impl Future<Output = T>,
+    ) -> (T, Duration) {
+        let clock = &requests.route.guard.clock;
+        let began = clock.monotonic();
+        if std::mem::replace(&mut self.has_asked, true) {
+            yield_to_ready_tasks().await;
+        }
+        let output = ask.await;
+        (output, clock.monotonic().saturating_sub(began))
+    }
+}
+
+/// The command, if the question counts the subscribers of one channel.
+fn count_of(question: &Question) -> Option<&ChannelCommand> {
+    match question {
+        Question::Channels(command @ ChannelCommand::Reach(_)) => Some(command),
+        Question::Channels(command @ ChannelCommand::Subscribers(channels))
+            if channels.len() == 1 =>
+        {
+            Some(command)
+        }
+        _ => None,
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use super::{answers::Answers, work::ScriptWork};
+use super::{answers::Answers, kill::KillState, work::ScriptWork};
 use crate::{
     event::Event,
     frontend::ApiError,
@@ -51,6 +51,8 @@ pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) events: Vec<(Key, Event)>,
     /// The estimated run time of all scripts of the transaction, including repeated runs.
     pub(in crate::resp) work: ScriptWork,
+    /// Whether SCRIPT KILL can stop the scripts. The single-owner path ends too soon for that.
+    pub(in crate::resp) is_killable: bool,
     reservation: Reservation,
 }
 
@@ -71,6 +73,7 @@ impl TransactionState {
             message_bytes: 0,
             events: Vec::new(),
             work: ScriptWork::new(&context.caller),
+            is_killable: false,
             reservation: Reservation::default(),
         }
     }
@@ -169,6 +172,10 @@ pub(super) struct Keyspace {
     /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
     /// seed, so that successive RANDOMKEY calls can return different keys.
     pub(super) questions: u64,
+    /// Whether this run has got a placeholder for a reply.
+    pub(super) lacks_answers: bool,
+    /// Set on a separate thread, where SCRIPT KILL interrupts the run.
+    pub(super) kill_state: Option<KillState>,
     pub(super) work: ScriptWork,
     /// The seed of `math.random`.
     pub(super) seed: u64,
@@ -251,6 +258,7 @@ impl Keyspace {
             Question::RandomKey => Question::Scan(ScanOptions::FIRST),
             question => question,
         };
+        self.lacks_answers = true;
         self.state
             .answers
             .request(asked, question, &mut self.state.workspace);
@@ -287,8 +295,10 @@ impl Host for Keyspace {
     }
 
     fn is_overdue(&self) -> bool {
-        // The transaction then fails, whatever the script returns.
-        self.state.workspace.is_too_large() || self.work.is_overdue()
+        // In the first two cases, the attempt fails, whatever the script returns.
+        self.state.workspace.is_too_large()
+            || self.kill_state.as_ref().is_some_and(KillState::is_killed)
+            || self.work.is_overdue()
     }
 
     fn seed(&self) -> u64 {

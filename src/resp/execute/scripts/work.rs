@@ -106,7 +106,20 @@ impl ScriptWork {
         if self.checked.replace(Some(now)).is_some_and(|it| it != now) {
             self.measure();
         }
-        self.is_long() || self.done.get() > self.limit()
+        self.is_long() || self.is_past_limit()
+    }
+
+    pub(super) const fn is_past_limit(&self) -> bool {
+        self.done.get() > self.limit()
+    }
+
+    /// Whether a script with this much work can run on a thread that serves connections.
+    pub(super) fn is_short(&self) -> bool {
+        !self.is_long() && self.done.get() <= Self::SHORT_MAX
+    }
+
+    pub(super) const fn is_on_separate_thread(&self) -> bool {
+        self.short_max.is_none()
     }
 
     const fn limit(&self) -> u64 {

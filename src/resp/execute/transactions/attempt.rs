@@ -1,5 +1,6 @@
 //! An *attempt* reads the keys of a group of transactions, runs them until nothing is missing, and commits the changes.
 
+mod kills;
 mod reads;
 mod tracking;
 
@@ -18,10 +19,9 @@ use crate::{
     resp::{
         execute::{
             requests::Requests,
-            scripts::TransactionState,
+            scripts::{LoadTime, TransactionState},
             transaction_limits::{
-                RESTARTS_MAX, RUNS_TIME, SCHEDULED_KEYS_MAX, SHORT_RUN_MAX, TIME_PER_ANSWER,
-                TIME_PER_KEY,
+                RESTARTS_MAX, RUNS_TIME, SCHEDULED_KEYS_MAX, SHORT_RUN_MAX, TIME_PER_KEY,
             },
         },
         push::tracking::TrackedRequest,
@@ -66,6 +66,8 @@ pub(super) struct GroupAttempt<'a> {
     transaction: transaction::DistributedTransaction<'a>,
     /// For a client with CLIENT TRACKING, a request for each key.
     tracked: Vec<TrackedRequest<'a>>,
+    /// The node's number of kills when the attempt began.
+    kills: u64,
 }
 
 impl<'a> GroupAttempt<'a> {
@@ -84,6 +86,7 @@ impl<'a> GroupAttempt<'a> {
                 .transactions
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
+            kills: requests.route.port.busy_scripts.kills(),
         }
     }
 
@@ -95,6 +98,7 @@ impl<'a> GroupAttempt<'a> {
             Err(Unfinished::Leased) => ("leased", false),
             Err(Unfinished::Conflict) => ("conflict", false),
             Err(Unfinished::Long) => ("long", false),
+            Err(Unfinished::Killed) => ("killed", false),
             Err(Unfinished::Fault(_)) => ("limit", true),
             Err(Unfinished::Refused(refusal)) => (refusal.reason(), true),
         };
@@ -112,7 +116,9 @@ impl<'a> GroupAttempt<'a> {
 
     async fn run_and_commit(&mut self) -> Result<Vec<PartResults>, Unfinished> {
         let (group, route) = (self.group, &self.requests.route);
+        self.resume_scripts();
         let mut state = route.begin_state(group.first(), group.transactions());
+        state.is_killable = true;
         let records = group.forwards().map(|id| (id.decision_key(), Need::Value));
         for (key, need) in self.plan.keys.iter().cloned().chain(records) {
             let place = state.workspace.declare(&key);
@@ -143,6 +149,7 @@ impl<'a> GroupAttempt<'a> {
             ended = self.run_until_complete(state, is_speculative) => ended?,
             never = renewal => match never {},
         };
+        self.prevent_kills()?;
         let events = std::mem::take(&mut state.events);
         let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
         self.commit(state).await?;
@@ -175,11 +182,7 @@ impl<'a> GroupAttempt<'a> {
     ) -> Result<(Vec<PartResults>, TransactionState), Unfinished> {
         let clock = &self.requests.route.guard.clock;
         let began = clock.monotonic();
-        let is_late = |keys: usize, answers: usize| {
-            clock.monotonic()
-                > began + RUNS_TIME + TIME_PER_KEY * keys as u32 + TIME_PER_ANSWER * answers as u32
-        };
-        let mut restarts = 0;
+        let (mut restarts, mut load_time) = (0, LoadTime::default());
         loop {
             let mut results = None;
             self.plan.is_long |= state.workspace.len() > SHORT_RUN_MAX || restarts >= RESTARTS_MAX;
@@ -202,10 +205,12 @@ impl<'a> GroupAttempt<'a> {
                 None => {
                     let results;
                     (results, state) =
-                        Box::pin(self.run_long(state, restarts >= RESTARTS_MAX)).await?;
+                        Box::pin(self.run_long(state, restarts >= RESTARTS_MAX, &mut load_time))
+                            .await?;
                     results
                 }
             };
+            self.check_kills()?;
             let results = results.map_err(Unfinished::Fault)?;
             if !state.has_missing() {
                 return Ok((results, state));
@@ -213,17 +218,21 @@ impl<'a> GroupAttempt<'a> {
             state.workspace.reset();
             restarts += u32::from(state.workspace.has_missing());
             self.load(&mut state, false).await?;
-            let keys = state.workspace.len();
-            state
-                .answers
-                .load(self.requests, &mut state.workspace, |answers| {
-                    is_late(keys, answers)
-                })
-                .await;
+            if state.answers.has_missing() {
+                let loaded =
+                    state
+                        .answers
+                        .load(self.requests, &mut state.workspace, &mut load_time);
+                Box::pin(self.unless_killed(loaded))
+                    .await?
+                    .map_err(Unfinished::Fault)?;
+            }
             state.reserve_memory();
+            let time_max =
+                RUNS_TIME + TIME_PER_KEY * state.workspace.len() as u32 + load_time.spent();
             if state.workspace.is_too_large() {
                 return Err(Unfinished::Fault(state.workspace.size_fault()));
-            } else if is_late(keys, state.answers.len()) {
+            } else if clock.monotonic() > began + time_max {
                 return Err(Unfinished::Fault(Fault::SlowScripts));
             }
         }
@@ -234,6 +243,7 @@ impl<'a> GroupAttempt<'a> {
         &mut self,
         state: TransactionState,
         waits: bool,
+        load_time: &mut LoadTime,
     ) -> Result<(Result<Vec<PartResults>, Fault>, TransactionState), Unfinished> {
         let route = &self.requests.route;
         route.port.transactions.note_long(
@@ -243,14 +253,20 @@ impl<'a> GroupAttempt<'a> {
                 .take(SCHEDULED_KEYS_MAX)
                 .map(Key::hash),
         );
-        let _permit = route.port.transactions.long_runs.acquire().await;
+        let _permit = self
+            .unless_killed(route.port.transactions.long_runs.acquire())
+            .await?;
         let mut run = long_run::start(&route.guard, Arc::clone(self.group), state, waits);
         while let Some(wanted) = run.next_wanted().await {
+            load_time.check().map_err(Unfinished::Fault)?;
+            let began = route.guard.clock.monotonic();
             let read = self
                 .read(&[(wanted.key, wanted.need, Locking::None)])
                 .await?
                 .pop();
             if let Some(read) = read {
+                let taken = route.guard.clock.monotonic().saturating_sub(began);
+                load_time.note_key(read.0.has_value, taken);
                 drop(wanted.answer.send(read));
             }
         }

@@ -111,7 +111,10 @@ fn encode_item(item: &Item, protocol: Protocol, scripts: &mut Vec<Bytes>) -> Opt
                 replies_ok: *form == Form::Ok,
             })
         }
-        Item::Script(script) => Kind::Script(script.encode(scripts)?),
+        Item::Script(script) => match script.begin_commit() {
+            Ok(()) => Kind::Script(script.encode(scripts)?),
+            Err(killed) => Kind::Answer(encode_reply(&killed, protocol)),
+        },
         Item::Ask(..) => return None,
     })
 }

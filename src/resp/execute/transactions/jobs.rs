@@ -312,6 +312,10 @@ fn may_concern_one(unfinished: &Unfinished) -> bool {
     match unfinished {
         Unfinished::Refused(refusal) => !may_be_applied(refusal),
         Unfinished::Fault(Fault::Contended) => false,
-        Unfinished::Leased | Unfinished::Conflict | Unfinished::Long | Unfinished::Fault(_) => true,
+        Unfinished::Leased
+        | Unfinished::Conflict
+        | Unfinished::Long
+        | Unfinished::Killed
+        | Unfinished::Fault(_) => true,
     }
 }

@@ -194,6 +194,8 @@ impl Requests {
                 };
                 match Box::pin(GroupAttempt::new(self, group, plan, options).execute()).await {
                     Err(Unfinished::Refused(refusal)) => return Err(refusal),
+                    // In the next attempt, the killed script only replies with an error.
+                    Err(Unfinished::Killed) => {}
                     // A long run begins with leases.
                     Err(Unfinished::Long) if group.is_single() && !was_long => {}
                     // The values may be outdated own copies, which only a commit confirms.

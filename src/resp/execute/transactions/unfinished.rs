@@ -16,6 +16,8 @@ pub(super) enum Unfinished {
     Conflict,
     /// A member needs a long run, for which this attempt is not prepared. Nothing was stored.
     Long,
+    /// SCRIPT KILL has stopped a script. Nothing was stored.
+    Killed,
     Fault(Fault),
     Refused(ApiError),
 }
@@ -23,7 +25,7 @@ pub(super) enum Unfinished {
 impl Unfinished {
     pub(super) fn results(&self) -> Results {
         Results::of(match self {
-            Self::Leased | Self::Conflict | Self::Long => Fault::Contended.into(),
+            Self::Leased | Self::Conflict | Self::Long | Self::Killed => Fault::Contended.into(),
             Self::Fault(fault) => fault.clone().into(),
             Self::Refused(refusal) => refused(refusal),
         })

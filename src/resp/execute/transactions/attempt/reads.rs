@@ -81,6 +81,7 @@ impl<'a> GroupAttempt<'a> {
             }
             if missing.len() > some.len() {
                 yield_to_ready_tasks().await;
+                self.check_kills()?;
             }
         }
         Ok(())
