@@ -22,7 +22,7 @@ impl Placement {
         owners.find(|it| it.1.node_id == node).map(|it| it.0)
     }
 
-    /// Number of owners, at most [`quorum::OWNERS_MAX`].
+    /// Number of owners, at most [`OWNERS_MAX`](crate::quorum::OWNERS_MAX).
     pub(super) fn owner_count(&self) -> u8 {
         u8::try_from(self.configuration.owners().len()).unwrap_or(u8::MAX)
     }

@@ -69,10 +69,10 @@ pub struct TransactionOptions {
     pub timeout: Duration,
     /// Applies to reads without a lease.
     pub degrade: Degrade,
-    /// Number of earlier attempts that were [slow](Transaction::is_slow) and ended with [`Setback::Conflict`].
+    /// Number of earlier attempts that were [slow](DistributedTransaction::is_slow) and ended with [`Setback::Conflict`].
     pub conflicts: u32,
-    /// If earlier attempts have lost their keys, the [id](Transaction::id) of the first one. Owners then keep the keys for the
-    /// oldest transaction.
+    /// If earlier attempts have lost their keys, the [id](DistributedTransaction::id) of the first one. Owners then keep
+    /// the keys for the oldest transaction.
     pub waiting_since: Option<Version>,
 }
 
