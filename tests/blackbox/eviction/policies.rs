@@ -223,8 +223,17 @@ async fn a_write_that_only_one_owner_stores_may_be_applied() {
     let mut redis = Connection::to(&cluster[0]).await;
     assert_eq!(redis.line("SET first v").await, "+OK");
     until_entries(&cluster, 1).await;
-    let reply = redis.line("SET second v").await;
+    let mut reply = redis.line("SET second v").await;
     assert!(reply.contains("may be applied"), "{reply}");
+    // If n3 stalls until its link closes, the reply is true although no owner stores the value.
+    until("n3 has stored the value", PATIENCE, async || {
+        if reply == "+OK" || reply.contains("1 of 2 owners stored it") {
+            return Ok(());
+        }
+        reply = redis.line("SET second v").await;
+        Err(reply.clone())
+    })
+    .await;
     // Hints bring the value to the owners without room.
     until_entries(&cluster, 2).await;
     redis.expect("GET second\r\n", "$1\r\nv\r\n").await;
