@@ -144,7 +144,9 @@ async fn endless_loops_over_new_questions_end_and_store_nothing() {
 #[tokio::test]
 async fn a_loop_that_only_a_reply_ends_needs_few_scans() {
     const QUOTA: u64 = 64;
-    let cluster = Cluster::start(1, Options::default()).await;
+    // The runs on placeholders use up this limit. On a busy machine, they must still end within the 10 s of an attempt.
+    let options = Options::default().setting("server.resp.script_timeout", "10ms");
+    let cluster = Cluster::start(1, options).await;
     let mut connection = Connection::to(&cluster[0]).await;
     assert_eq!(connection.line("SET key:3 1").await, "+OK");
     let search = endless("if #redis.call('KEYS', '*:' .. i) > 0 then return i end");
