@@ -21,6 +21,7 @@ pub(crate) mod keyspace;
 pub(crate) mod limits;
 pub(crate) mod rejections;
 pub mod request_guard;
+mod rewrites;
 pub(crate) mod socket;
 pub mod status;
 pub(crate) mod summary;

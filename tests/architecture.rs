@@ -83,7 +83,7 @@ fetch: context staging transport
 hints: context replica staging transport
 slot_copy: cluster_map context hints removal replica staging transport wal
 repair: context hints replica slot_copy transport
-coordinator: backlog cluster_map context hints staging transport wal
+coordinator: backlog cluster_map context hints replica staging transport wal
 keyspace: context coordinator transport
 notifications: context transport
 expired_fields: context coordinator notifications
@@ -136,9 +136,11 @@ const PURE: &[&str] = &[
     "crates/replication/src/coordinator/exchange/pending.rs",
     "crates/replication/src/coordinator/request.rs",
     "crates/replication/src/hints/store",
+    "crates/replication/src/notifications/gaps.rs",
     "crates/replication/src/notifications/held.rs",
     "crates/replication/src/notifications/keys.rs",
     "crates/replication/src/notifications/prefixes.rs",
+    "crates/replication/src/notifications/publisher.rs",
     "crates/replication/src/notifications/topics.rs",
     "crates/replication/src/transport/link.rs",
     "crates/runtime/src/background/backoff.rs",

@@ -2,14 +2,16 @@
 //!
 //! - `readers`: clients with CLIENT TRACKING that keep local copies; `writers`: clients that change the keys
 //! - `judge`: decides from the requests alone when a copy is stale; `timeline`: how long a notification may take
-//! - `waiters`: subscribers and blocking pops
+//! - `waiters`: short-lived subscribers and blocking pops; `subscribers`: subscribers that stay during faults
 //! - `connection`: a long-lived connection to a node
 //!
-//! A local read of a stale copy is recorded as a violation of `read_your_writes`. The other checks are liveness checks.
+//! A local read of a stale copy, and a message that a connected subscriber misses, are recorded as violations of
+//! `read_your_writes`. The other checks are liveness checks.
 
 mod connection;
 mod judge;
 mod readers;
+mod subscribers;
 mod timeline;
 mod waiters;
 mod writers;
@@ -85,6 +87,7 @@ pub(crate) async fn run(cluster: Cluster, healed: oneshot::Receiver<()>) {
     let mut writing = vec![
         task::begin(&cluster, writers::flush(workload.clone())),
         task::begin(&cluster, waiters::run(workload.clone())),
+        task::begin(&cluster, subscribers::run(workload.clone())),
     ];
     for key in 0..KEYS {
         writing.push(task::begin(&cluster, writers::run(workload.clone(), key)));

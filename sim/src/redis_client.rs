@@ -73,6 +73,10 @@ impl RedisClient {
         self.client.take_pushes()
     }
 
+    pub(crate) fn has_missed_pushes(&self) -> bool {
+        self.client.has_missed_pushes()
+    }
+
     fn describe(&mut self, command: &[Bytes]) -> String {
         let word = |it: &Bytes| {
             it[..it.len().min(WORD_BYTES_MAX)]

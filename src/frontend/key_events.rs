@@ -3,9 +3,12 @@
 
 use std::{sync::Arc, time::Duration};
 
-use futures_util::{FutureExt as _, future::join_all};
+use futures_util::{
+    FutureExt as _,
+    future::{Either, join_all},
+};
 
-use super::RequestGuard;
+use super::{RequestGuard, rewrites::version_condition};
 use crate::{
     clock::Clock,
     coordinator::{Command, CommandResult, Coordinator, Outcome, Request, Ttl},
@@ -88,7 +91,11 @@ impl RequestGuard {
         } else {
             None
         };
-        self.coordinator.execute(request).inspect(move |outcome| {
+        let execution = match version_condition(&request) {
+            None => Either::Left(self.coordinator.execute(request)),
+            Some(version) => Either::Right(Box::pin(self.update_past_rewrites(request, version))),
+        };
+        execution.inspect(move |outcome| {
             if let (Some(write), Ok(done)) = (write, &outcome.result) {
                 write.publish(&self.notifications, done);
             }

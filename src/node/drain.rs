@@ -177,6 +177,9 @@ impl Node {
         self.status.coordinator.stop_admitting();
         self.stop_clients.cancel();
         let remaining = self.settle(deadline).await;
+        let now = self.context.clock.monotonic();
+        let left = lock(deadline).at().saturating_sub(now);
+        self.notifications.flush(left / 2).await;
         let has_others = self.has_staying_members();
         let within = if has_others {
             lock(deadline)

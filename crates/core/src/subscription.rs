@@ -43,6 +43,19 @@ impl Topic {
     pub fn matches(&self, name: &[u8]) -> bool {
         Pattern(self.name.clone()).matches(name)
     }
+
+    /// Whether keyspace notifications may reach the topic's subscribers.
+    pub fn may_have_events(&self) -> bool {
+        const PREFIX: &[u8] = b"__key";
+        match self.kind {
+            TopicKind::Channel => self.name.starts_with(PREFIX),
+            TopicKind::Pattern => {
+                let literal = self.name.iter().take_while(|it| !b"*?[\\".contains(it));
+                literal.zip(PREFIX).all(|(own, wanted)| own == wanted)
+            }
+            TopicKind::ShardChannel => false,
+        }
+    }
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

@@ -1,10 +1,13 @@
 //! The components that `coordinator`, `hints`, `slot_copy`, `repair` and `keyspace` share.
 
+mod rewrites;
+
 use std::sync::{Arc, atomic::AtomicU64};
 
 use shard_cache_membership::{identity::NodeId, view::View};
 use tokio::sync::watch;
 
+pub use self::rewrites::{RewriteBase, Rewrites};
 use crate::{
     background::{Budget, CpuShare},
     clock::{Clock, node_clock::NodeClock},
@@ -38,6 +41,7 @@ pub struct NodeContext {
     pub workers: Arc<dyn Workers>,
     pub map: ClusterMap,
     pub store: Arc<Store>,
+    pub rewrites: Arc<Rewrites>,
     pub wal: Wal,
     /// Applies operations and records from other nodes to the store.
     pub replica: Arc<Replica>,

@@ -8,17 +8,23 @@
 //!   them at the owners. `reporting`: the owner's side.
 //! - `events`: keyspace notifications. `barriers`, `barrier_state`, `held`: their order.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
+//! - `gaps`, `publisher`: which messages a peer or this node may have missed. No I/O. `losses`: closes their subscribers.
+//! - `rewrites`: asks peers whether a new version of a key is a change.
 //! - `state`: everything behind the lock. `wire`: encoding.
 
 mod barrier_state;
 mod barriers;
 mod events;
+mod gaps;
 mod held;
 mod keys;
+mod losses;
 mod peer;
 mod prefixes;
+mod publisher;
 mod publishing;
 mod reporting;
+mod rewrites;
 mod sessions;
 mod state;
 mod topics;

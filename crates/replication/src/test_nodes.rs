@@ -101,10 +101,7 @@ pub fn record(ahead: Duration) -> Record {
     Record {
         version: Version::new(Stamp::new(EPOCH + ahead.as_millis() as u64, 0), 7),
         expires_at: None,
-        body: Body::Value(Value::Flat {
-            bytes,
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(bytes, Form::Bytes)),
     }
 }
 
@@ -261,6 +258,7 @@ impl Peers {
             own: node,
             boot: Arc::new(AtomicU64::new(boot(node).0)),
             process: Arc::new(AtomicU64::new(boot(node).0)),
+            rewrites: Arc::default(),
             wal: crate::wal::Wal::default(),
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             node_clock: Arc::new(NodeClock::new(Arc::clone(&self.clock) as Arc<dyn Clock>)),
@@ -537,6 +535,7 @@ impl PeerTransport for Peers {
         );
         let answer = Page {
             records: records::encode(&scanned.records),
+            classes: records::encode_classes(&scanned.records),
             references: Vec::new(),
             remnants: scanned.remnants,
             next_cursor: scanned.next_cursor,

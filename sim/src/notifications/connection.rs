@@ -47,6 +47,11 @@ impl Connection {
         self.client.is_some() && port.is_some_and(|it| Arc::ptr_eq(&it, &self.port))
     }
 
+    /// Whether the node has closed the connection, because it may have missed a message.
+    pub(super) fn has_missed_messages(&self) -> bool {
+        (self.client.as_ref()).is_some_and(RedisClient::has_missed_pushes)
+    }
+
     /// Executes a command, whose arguments are separated by spaces. `None` if the reply is missing or an error.
     pub(super) async fn ask(&mut self, command: &str) -> Option<Reply> {
         let is_open = self.is_open();

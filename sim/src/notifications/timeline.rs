@@ -66,7 +66,8 @@ impl Timeline {
     }
 
     fn between(&self, from: Nanos, to: Nanos) -> impl Iterator<Item = &Sample> {
-        let place = |time: Nanos| (time - self.start).div_ceil(nanos(INTERVAL)) as usize;
+        let place =
+            |time: Nanos| time.saturating_sub(self.start).div_ceil(nanos(INTERVAL)) as usize;
         self.samples.iter().take(place(to)).skip(place(from))
     }
 }

@@ -3,6 +3,7 @@
 //! - A subscriber receives the messages of one publisher in order, and at most once.
 //! - While the cluster is calm, no message is lost, and a push wakes a client that waits in BLPOP.
 //! - In runs that judge G13, this also holds during faults of other nodes, within [`WAIT_MAX`].
+//! - A node may close a subscriber only after a process has ended, or after a fault of [`SILENCE`].
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use crate::{
     masking::WAIT_MAX,
     plan::millis,
     redis_reply::Reply,
-    world::{Nanos, nanos},
+    world::{HostId, Nanos, nanos},
 };
 
 /// Number of messages on each channel.
@@ -29,6 +30,9 @@ const MESSAGES: i64 = 8;
 const POP_TIMEOUT: Duration = Duration::from_secs(2);
 /// With `sync: batch`, a pop waits for several syncs, each of which can take 300 ms.
 const SYNCED_POP_BOUND: Duration = Duration::from_millis(1500);
+
+/// A node closes its subscribers if a peer has been silent for this long.
+const SILENCE: Duration = Duration::from_secs(60);
 
 /// Alternates between both checks as long as the workload writes. Each round uses a new channel and a new list.
 pub(super) async fn run(workload: Workload) {
@@ -64,6 +68,15 @@ fn are_healthy(workload: &Workload, clients: [&Connection; 2], began: Nanos) -> 
             .all(|it| cluster.judge().is_healthy(it.node, began, now))
 }
 
+/// Whether a node may have reason to close a subscriber that has connected at the time `began`.
+fn may_close(workload: &Workload, began: Nanos) -> bool {
+    let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    let has_ended = |node| world.life(HostId(node)) > 1 || cluster.redis(node).is_none();
+    let [from, to] = [began, world.now()].map(|it| it.saturating_sub(nanos(SILENCE)));
+    (0..cluster.options().topology.nodes).any(has_ended)
+        || !(workload.state().timeline).is_calm(from, to + nanos(WAIT_MAX) * 2)
+}
+
 /// Publishes the numbers from 0 on a channel. Returns `None` if a command has failed.
 async fn publish(workload: &Workload, rng: &mut SmallRng, channel: &str) -> Option<()> {
     let (cluster, world) = (&workload.cluster, workload.cluster.world());
@@ -84,7 +97,8 @@ async fn publish(workload: &Workload, rng: &mut SmallRng, channel: &str) -> Opti
     let messages = subscriber.take_pushes("message");
     let received: Vec<_> = messages.iter().filter_map(number_of).collect();
     let is_judged = is_calm || are_healthy(workload, [&subscriber, &publisher], began);
-    let is_lost = is_judged && !received.iter().copied().eq(0..MESSAGES);
+    let is_closed = subscriber.has_missed_messages() && may_close(workload, began);
+    let is_lost = is_judged && !is_closed && !received.iter().copied().eq(0..MESSAGES);
     if is_lost || !received.is_sorted_by(|first, second| first < second) {
         cluster.fail(format!(
             "a subscriber of {channel} at node-{} received {received:?} of {MESSAGES} messages from node-{}, from \

@@ -130,7 +130,13 @@ impl LinkMemory {
             Some(Kind::TransactionProposal(proposal)) => {
                 let changed = proposal.keys.iter_mut();
                 records.extend(changed.filter_map(|it| Some((&it.key, it.record.as_mut()?))));
-                if records.iter().all(|it| Database::is_decision(it.0)) {
+                let cancels_out = |record: &peer::Record| {
+                    let record = wire::decode_record(record.clone()).ok();
+                    let intent = record.as_ref().and_then(Record::value).and_then(Intent::of);
+                    let outcomes = [Decided::Committed, Decided::Aborted];
+                    intent.is_some_and(|it| outcomes.iter().all(|end| it.resolved(*end).is_none()))
+                };
+                if (records.iter()).all(|it| Database::is_decision(it.0) || cancels_out(it.1)) {
                     (self.only_changes).extend(records.iter().map(|it| it.0.clone()));
                 } else {
                     (self.only_changes).retain(|key| records.iter().all(|it| it.0 != key));
@@ -145,7 +151,7 @@ impl LinkMemory {
             let (bytes, form) = (record.value.clone(), Form::Bytes);
             if self.only_changes.contains(key)
                 && record.kind() == peer::record::Kind::Bytes
-                && let Some(mut stored) = ReplyRecord::decode(&Value::Flat { bytes, form })
+                && let Some(mut stored) = ReplyRecord::decode(&Value::of_flat(bytes, form))
             {
                 stored.replies = None;
                 record.value = stored.encode().flat().cloned().unwrap_or_default();

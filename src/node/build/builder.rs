@@ -47,6 +47,7 @@ use crate::{
     overload::Admission,
     protocol,
     repair::Agreements,
+    receipts::Retention,
     replica::Replica,
     resp,
     ring::{
@@ -198,7 +199,10 @@ impl<'a> Builder<'a> {
         let boot = Arc::new(AtomicU64::new(self.own.boot_id.0));
         let hybrid = Arc::new(HybridClock::default());
         let clocks = Arc::new(PeerClocks::default());
-        let (store, wal) = self.storage(&clock);
+        let process = Arc::new(AtomicU64::new(self.process_id.0));
+        let outcome_timeout = config.server.limits.max_request_timeout;
+        let retention = Arc::new(Retention::new(outcome_timeout.as_millis() as u64));
+        let (store, wal) = self.storage(&clock, &retention);
         let map = ClusterMap::new(config.cluster.partitioner());
         let hints = self.hints(&map, &clock);
         let in_flight = Arc::new(InFlightRequests::new(
@@ -209,6 +213,8 @@ impl<'a> Builder<'a> {
         ));
         let replica = self.replica(&store, &wal, &hybrid, &map);
         let transport_parts = transport::TransportParts {
+            process: Arc::clone(&process),
+            retention,
             boot: Arc::clone(&boot),
             clock: Arc::clone(&clock),
             workers: Arc::clone(&dependencies.workers),
@@ -230,7 +236,8 @@ impl<'a> Builder<'a> {
             cpu_share: CpuShare::new(Arc::clone(&clock), Arc::clone(&admission), pauses),
             own: self.own.node_id,
             boot,
-            process: Arc::new(AtomicU64::new(self.process_id.0)),
+            process,
+            rewrites: Arc::default(),
             wal,
             clock,
             node_clock,
@@ -259,7 +266,7 @@ impl<'a> Builder<'a> {
     }
 
     /// The store and its log. Without a data directory, the log is disabled.
-    fn storage(&self, clock: &Arc<dyn Clock>) -> (Arc<Store>, Wal) {
+    fn storage(&self, clock: &Arc<dyn Clock>, retention: &Arc<Retention>) -> (Arc<Store>, Wal) {
         let (config, directory) = (self.config, self.dependencies.directory.as_ref());
         let wal = directory.map_or_else(Wal::default, |directory| {
             let identity = data_directory::identity(config, &self.name, self.own.boot_id);
@@ -274,6 +281,7 @@ impl<'a> Builder<'a> {
             )
         });
         let store = Store::new(store_limits(config, self.memory_limit_bytes))
+            .with_retention(retention)
             .with_replication_factor(config.cluster.replication_factor);
         let store = Arc::new(store.with_wal(wal.sink()));
         wal.set_part_bytes(self.dependencies.staging.page_bytes);

@@ -52,7 +52,8 @@ struct Queue {
     pushes: VecDeque<Bytes>,
     bytes: usize,
     above_soft_limit_since: Option<Monotonic>,
-    has_overflowed: bool,
+    /// Whether pushes are discarded, because the client has missed one.
+    is_closed: bool,
 }
 
 impl Mailbox {
@@ -74,7 +75,7 @@ impl Mailbox {
     /// Adds an encoded push. After an overflow, which is returned only once, pushes are discarded.
     pub(in crate::resp) fn push(&self, push: Bytes) -> Result<(), Overflow> {
         let mut queue = lock(&self.queue);
-        if queue.has_overflowed {
+        if queue.is_closed {
             return Ok(());
         }
         let bytes = queue.bytes + push.len() + PUSH_OVERHEAD_BYTES;
@@ -82,7 +83,7 @@ impl Mailbox {
             let now = self.clock.monotonic();
             let since = *queue.above_soft_limit_since.get_or_insert(now);
             if bytes > HARD_LIMIT_BYTES || now.saturating_sub(since) >= SOFT_LIMIT_TIME {
-                (queue.pushes, queue.has_overflowed) = (VecDeque::new(), true);
+                (queue.pushes, queue.is_closed) = (VecDeque::new(), true);
                 self.resize(&mut queue, 0);
                 return Err(Overflow { bytes });
             }
@@ -95,6 +96,15 @@ impl Mailbox {
             waker.wake_by_ref();
         }
         Ok(())
+    }
+
+    /// Discards all further pushes. Returns `false` if the mailbox is already closed.
+    pub(in crate::resp) fn close(&self) -> bool {
+        !std::mem::replace(&mut lock(&self.queue).is_closed, true)
+    }
+
+    pub(in crate::resp) fn is_closed(&self) -> bool {
+        lock(&self.queue).is_closed
     }
 
     pub(in crate::resp) fn has_pushes(&self) -> bool {

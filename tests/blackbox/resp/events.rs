@@ -103,9 +103,12 @@ async fn the_setting_reaches_a_restarted_node_and_each_expiry_is_published_once(
         .expect("CONFIG SET notify-keyspace-events Ex\r\n", "+OK\r\n")
         .await;
     cluster[1].kill9();
+    // The node may have had events that it has not published.
+    events.expect_end().await;
     cluster[1].restart().await;
     cluster.wait_until_ready().await;
     cluster.wait_until_safe().await;
+    let mut events = subscriber(&cluster, CHANNEL).await;
     let has_setting = async || {
         let mut connection = Connection::to(&cluster[1]).await;
         connection

@@ -149,6 +149,43 @@ async fn messages_continue_after_the_loss_of_a_node_and_from_its_successor() {
 }
 
 #[tokio::test]
+async fn a_stalled_node_gets_its_messages_and_closes_only_the_subscribers_of_a_flood() {
+    let cluster = Cluster::start(3, Options::default()).await;
+    let mut listener = subscriber(&cluster[2], "psubscribe", "news:*").await;
+    let _flooded = subscriber(&cluster[2], "ssubscribe", "flood").await;
+    let mut publisher = Connection::to(&cluster[0]).await;
+    cluster[2].freeze();
+    publisher.line("PUBLISH news:a 0").await;
+    cluster.wait_until_down(&[0], cluster[2].name()).await;
+    publisher.line("PUBLISH news:a 1").await;
+    let command = encoded('*', &["SPUBLISH", "flood", &"x".repeat(1 << 20)]);
+    for _ in 0..40 {
+        publisher.line(command.trim_end()).await;
+    }
+    publisher.line("PUBLISH news:a 2").await;
+    cluster[2].thaw();
+    publisher.line("PUBLISH news:a 3").await;
+    for number in ["0", "1", "2", "3"] {
+        let message = encoded('*', &["pmessage", "news:*", "news:a", number]);
+        listener.expect("", message).await;
+    }
+    until_metric(&cluster[2], "subscribed_topics", 1).await;
+}
+
+#[tokio::test]
+async fn a_subscriber_is_closed_if_a_node_crashes_with_its_messages() {
+    let mut cluster = Cluster::start(3, Options::default()).await;
+    let _listener = subscriber(&cluster[2], "subscribe", "news").await;
+    cluster[2].freeze();
+    cluster.wait_until_down(&[0], cluster[2].name()).await;
+    let mut publisher = Connection::to(&cluster[0]).await;
+    publisher.line("PUBLISH news lost").await;
+    cluster[0].kill9();
+    cluster[2].thaw();
+    until_metric(&cluster[2], "subscribed_topics", 0).await;
+}
+
+#[tokio::test]
 async fn a_subscriber_that_does_not_read_is_disconnected() {
     let cluster = Cluster::start(1, Options::default()).await;
     let _stalled = subscriber(&cluster[0], "subscribe", "flood").await;

@@ -1,4 +1,4 @@
-//! WATCH of keys without a value, while marks replace the versions of removed values.
+//! What WATCH counts as a change, also while marks replace the versions of removed values.
 
 use shard_cache_client::CallOptions;
 
@@ -45,6 +45,36 @@ async fn watching(cluster: &Cluster, key: &str) -> Connection {
     let mut watcher = Connection::to(&cluster[0]).await;
     watcher.expect(format!("WATCH {key}\r\n"), "+OK\r\n").await;
     watcher
+}
+
+#[tokio::test]
+async fn only_changes_abort_a_transaction() {
+    let cluster = Cluster::shared().await;
+    let mut other = Connection::to(&cluster[1]).await;
+    other.expect("SET rewrite:lock a\r\n", "+OK\r\n").await;
+    for (key, commands, is_change) in [
+        ("lock", &["SET rewrite:lock b NX"][..], false),
+        ("none", &["DEL rewrite:none", "LPOP rewrite:none"], false),
+        ("lock", &["SET rewrite:lock a"], true),
+        (
+            "brief",
+            &[
+                "MULTI",
+                "MSET rewrite:brief 1 rewrite:b 1",
+                "DEL rewrite:brief",
+                "EXEC",
+            ],
+            true,
+        ),
+    ] {
+        let watcher = watching(&cluster, &format!("rewrite:{key}")).await;
+        let mut other = Connection::to(&cluster[1]).await;
+        for command in commands {
+            other.line(command).await;
+        }
+        let is_executed = commits(watcher, "SET rewrite:result 1").await;
+        assert_eq!(is_executed, !is_change, "{commands:?}");
+    }
 }
 
 /// Whether a transaction with this command is executed.

@@ -3,7 +3,7 @@
 use base64::{Engine as _, prelude::BASE64_STANDARD};
 use bytes::Bytes;
 use serde::Serializer as _;
-use serde_json::{Serializer, Value as Json, json};
+use serde_json::{Map, Serializer, Value as Json, json};
 
 use super::{
     Collection as _, Hash, Kind, List, Set, SortedSet, Stream, kind_of, stream::StreamEntry,
@@ -19,7 +19,8 @@ const ENCODED_NAME_PREFIX: &str = "\u{fffd}base64:";
 /// Infinite scores are the strings "inf" and "-inf". Bytes that are not UTF-8 become `{"base64": "..."}`. The keys of
 /// an object must be strings, so such a name becomes U+FFFD, `base64:` and its base64.
 ///
-/// A stream becomes an object of ids and objects. `now_millis` is the hybrid time, at which fields of a hash expire.
+/// A stream becomes an object of ids and objects. A field that an entry repeats has an array of its values.
+/// `now_millis` is the hybrid time, at which fields of a hash expire.
 pub fn to_json(value: &Value, now_millis: u64) -> Option<String> {
     match kind_of(value)? {
         Kind::Hash => object(Hash::read(value).ok()?.at(now_millis).iter(), |value| {
@@ -103,9 +104,15 @@ fn object<T>(entries: impl Iterator<Item = (Bytes, T)>, json: fn(T) -> Json) -> 
 
 fn stream_entries<'a>(entries: impl Iterator<Item = StreamEntry<'a>>) -> Option<String> {
     object(entries.map(|it| (it.id.to_string().into(), it)), |entry| {
-        let mut parts = entry.parts();
-        let fields = std::iter::from_fn(|| Some((name(parts.next()?), text(parts.next()?))));
-        fields.collect()
+        let (mut parts, mut fields) = (entry.parts(), Map::new());
+        while let Some((field, value)) = parts.next().zip(parts.next()) {
+            match fields.entry(name(field)).or_insert(Json::Null) {
+                none @ Json::Null => *none = text(value),
+                Json::Array(values) => values.push(text(value)),
+                first => *first = Json::Array(vec![first.take(), text(value)]),
+            }
+        }
+        Json::Object(fields)
     })
 }
 

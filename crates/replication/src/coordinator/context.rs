@@ -1,15 +1,17 @@
 //! The components of the node that all kinds of request use, and the steps that they have in common.
 //!
 //! - `availability`: whether this node accepts requests, and can reach enough owners. `failed_logs`: whether their logs work.
-//! - `versions`: the hybrid clock. `pauses`: the waits before a retry.
+//! - `versions`: the hybrid clock. `pauses`: the waits before a retry. `outcomes`: those of a write for links and replies.
 //! - `preference`: the order in which a request contacts owners. `executors`: which node executes a contended key's requests.
 //! - `write_attempts`: sends a record to the owners. `dispatch`: sends the operations of a batch. `messages`: forwarded requests.
+//! - `chain`: batches of proposals that become visible in their order.
 //! - `large_values`: patches, references and fetches instead of whole values.
 //! - `fences`: the keys that have a write with an unknown outcome. `backlog`: the writes that this node's copies lack.
 //! - `recorder`: traces and explanations. `counters`: metrics.
 
 mod availability;
 mod backlog;
+pub(super) mod chain;
 mod counters;
 pub(super) mod dispatch;
 pub(super) mod executors;
@@ -17,6 +19,7 @@ mod failed_logs;
 pub(super) mod fences;
 mod large_values;
 pub(super) mod messages;
+mod outcomes;
 mod pauses;
 pub(super) mod preference;
 pub(super) mod recorder;
@@ -38,7 +41,7 @@ use crate::{
     clock::{Clock, Monotonic},
     clock_skew::PeerClocks,
     cluster_map::ClusterMap,
-    context::NodeContext,
+    context::{NodeContext, Rewrites},
     coordinator::{
         Consistency, Degrade, RequestOptions, SEQUENCED_FOR, Ttl, Unavailable,
         contention::RecentKeys,
@@ -53,11 +56,12 @@ use crate::{
     key::{Database, Key, Slot},
     operation::{Lease, Substitute},
     receipts::ReceiptList,
+    replica::chains::Chains,
     ring::slot_snapshot::SlotSnapshot,
     staging::Staging,
     store::{Base, Body, Record, Store},
     telemetry::{Metrics, PeerRequests, traces::Tracer},
-    transport::PeerTransport,
+    transport::{PeerTransport, flow::FlowControl},
     update::{Function, ValueLimits},
     version::{HybridClock, Version},
     wal::Wal,
@@ -130,9 +134,12 @@ pub(super) struct CoordinatorContext {
     pub(super) value_limits: ValueLimits,
     pub(super) map: ClusterMap,
     pub(super) store: Arc<Store>,
+    pub(super) rewrites: Arc<Rewrites>,
     pub(super) staging: Arc<Staging>,
+    pub(super) chains: Arc<Chains>,
     pub(super) wal: Wal,
     pub(super) transport: Arc<dyn PeerTransport>,
+    pub(super) flow: Arc<FlowControl>,
     pub(super) in_flight: Arc<InFlightRequests>,
     pub(super) clock: Arc<dyn Clock>,
     pub(super) hybrid: Arc<HybridClock>,
@@ -169,8 +176,11 @@ impl CoordinatorContext {
             value_limits,
             map: node.map,
             store: node.store,
+            rewrites: node.rewrites,
             staging: Arc::clone(node.replica.staging()),
+            chains: Arc::clone(node.replica.chains()),
             wal: node.wal,
+            flow: node.transport.flow_control(),
             transport: node.transport,
             in_flight,
             clock: node.clock,

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication};
+use shard_cache_proto::peer::notice::{EventSetting, Kind, Publication, Topics};
 use tokio::sync::Notify;
 
 use super::{
@@ -26,7 +26,7 @@ use crate::{
     version::Version,
 };
 
-/// Maximum size of the ended values that wait to be published, in bytes. Further ones count as dropped messages.
+/// Maximum size of the ended values that wait to be published, in bytes. Beyond it, their subscribers are closed.
 const ENDED_BYTES_MAX: usize = 32 << 20;
 
 /// A value that has expired on this node, or that this node has evicted.
@@ -104,14 +104,10 @@ impl Notifications {
             .now(self.context.clock.wall_millis())
             .raw();
         let stamp = now.max(self.state().events_stamp.saturating_add(1));
-        let (_own, awaited) = self.ask_all(
-            Kind::Events(EventSetting {
-                stamp,
-                flags: flags.0,
-            }),
-            |_| true,
-            None,
-        );
+        let (_own, awaited) = self.ask_all(Kind::Events(EventSetting {
+            stamp,
+            flags: flags.0,
+        }));
         self.await_receipts(awaited).await;
     }
 
@@ -177,7 +173,7 @@ impl Notifications {
             .flat_map(|event| messages(flags, key, event))
         {
             let state = &mut *self.state();
-            self.meet_members(state);
+            let now = self.begin_message(state);
             self.context.metrics.messages_published.inc();
             let notice = Kind::Publish(Publication {
                 channel: Some(encode_topic(&channel)),
@@ -185,12 +181,10 @@ impl Notifications {
                 key_hash: revision.map_or(0, |_| key.hash()),
                 revision: revision.map(encode_revision),
             });
-            for peer in state
-                .peers
-                .values_mut()
-                .filter(|peer| peer.topics.wants(&channel))
-            {
-                peer.send(notice.clone(), OnReceipt::Ignore);
+            for peer in state.peers.values_mut() {
+                if peer.wants(&channel, now) {
+                    peer.send(notice.clone(), OnReceipt::Ignore);
+                }
             }
             self.handle(state, self.context.own, notice);
         }
@@ -213,9 +207,9 @@ impl Notifications {
             });
         let is_wanted = |(channel, _): (Topic, Bytes)| {
             let state = &mut *self.state();
-            self.meet_members(state);
+            let now = self.begin_message(state);
             state.subscriptions.reach(&channel) > 0
-                || state.peers.values().any(|peer| peer.topics.wants(&channel))
+                || (state.peers.values_mut()).any(|peer| peer.wants(&channel, now))
         };
         let has_subscribers =
             |event: &Event| messages(self.event_flags(), &key, event).any(is_wanted);
@@ -224,8 +218,7 @@ impl Notifications {
         }
         let (queue, bytes) = &mut *lock(&self.events.ended);
         if *bytes >= ENDED_BYTES_MAX {
-            self.context.metrics.messages_dropped.inc();
-            return;
+            return self.lose_events(&key, events_of(end));
         }
         let write = self
             .state()
@@ -240,6 +233,22 @@ impl Notifications {
         *bytes += value.bytes();
         queue.push_back(value);
         self.events.has_ended.notify_one();
+    }
+
+    /// Closes the subscribers of events that this node cannot publish.
+    #[cold]
+    fn lose_events(&self, key: &Key, events: &[Event]) {
+        let (state, flags) = (&mut *self.state(), self.event_flags());
+        for (channel, _) in events.iter().flat_map(|it| messages(flags, key, it)) {
+            let now = self.begin_message(state);
+            for peer in state.peers.values_mut() {
+                if peer.wants(&channel, now) {
+                    peer.lose(&channel, now);
+                }
+            }
+            let topics = vec![encode_topic(&channel)];
+            self.close_lost(state, self.context.own, Topics { topics, all: false });
+        }
     }
 
     /// Waits for ended values, and removes up to `count` of them. The caller passes each to [`Self::publish_end`].

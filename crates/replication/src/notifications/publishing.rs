@@ -3,6 +3,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use shard_cache_proto::peer::{
     Receipt,
     notice::{Kind, Publication},
@@ -11,15 +12,20 @@ use tokio::sync::oneshot;
 
 use super::{
     ClientId, Notifications, Topic, TopicKind,
+    gaps::TopicSet,
     peer::{OnReceipt, Peer},
     state::State,
     topics::{Announcement, Subscriber},
     wire::{self, encode_topic},
 };
-use crate::telemetry::traces::{KeyValue, SpanKind, SpanScope};
+use crate::{
+    clock::Monotonic,
+    telemetry::traces::{KeyValue, SpanKind, SpanScope},
+};
 
 impl Notifications {
     /// Adds subscriptions, which receive messages at once. The future completes when all responsive peers know of them.
+    /// If another peer withholds a message after that, the subscribers are closed.
     pub fn subscribe(
         &self,
         topics: &[Topic],
@@ -28,15 +34,35 @@ impl Notifications {
     ) -> impl Future<Output = ()> + Send + use<'_> {
         let state = &mut *self.state();
         self.meet_members(state);
+        if state.subscriptions.len() == 0 {
+            state.unsubscribed_at = self.context.clock.monotonic();
+        }
+        let mut added = TopicSet::default();
         for topic in topics {
+            added.insert(topic);
             let announcement = state.subscriptions.add(topic, id, subscriber);
             self.announce(state, announcement, Kind::Subscribe(encode_topic(topic)));
         }
         // Notices arrive in order, so this receipt confirms all earlier ones, including those of other subscribers.
         let last = topics.last().map(|topic| Kind::Count(encode_topic(topic)));
-        let awaited = last.map_or(Vec::new(), |it| self.ask_peers(state, &it, |_| true, None));
+        let mut confirmations = Vec::new();
+        for peer in state.peers.values_mut() {
+            if let Some(last) = &last {
+                let (node, awaited) = (peer.node, Vec::from_iter(self.ask_peer(peer, last, None)));
+                confirmations.push(async move {
+                    let receipts = self.await_receipts(awaited).await;
+                    receipts.is_empty().then_some(node)
+                });
+            }
+        }
         async move {
-            self.await_receipts(awaited).await;
+            let unconfirmed = join_all(confirmations).await;
+            let (state, now) = (&mut *self.state(), self.context.clock.monotonic());
+            for node in unconfirmed.into_iter().flatten() {
+                if let Some(peer) = state.peers.get_mut(&node) {
+                    peer.note_unannounced(added.clone(), now);
+                }
+            }
         }
     }
 
@@ -78,24 +104,33 @@ impl Notifications {
             message,
             ..Publication::default()
         });
-        self.count(notice, |peer| peer.topics.wants(channel), trace)
+        let state = &mut *self.state();
+        let now = self.begin_message(state);
+        let awaited = self.ask_peers(state, &notice, |peer| peer.wants(channel, now), trace);
+        self.sum(self.handle(state, self.context.own, notice), awaited)
+    }
+
+    /// Call this before a message is offered to the peers. Returns the present time.
+    pub(super) fn begin_message(&self, state: &mut State) -> Monotonic {
+        self.meet_members(state);
+        *state.last_published.insert(self.context.clock.monotonic())
     }
 
     /// The number of subscribers in the cluster that a message on this channel would reach.
     pub async fn reach(&self, channel: &Topic) -> u64 {
-        self.count(Kind::Reach(encode_topic(channel)), |_| true, None)
-            .await
+        let (own, awaited) = self.ask_all(Kind::Reach(encode_topic(channel)));
+        self.sum(own, awaited).await
     }
 
     /// The number of subscribers of a topic in the cluster.
     pub async fn subscribers(&self, topic: &Topic) -> u64 {
-        self.count(Kind::Count(encode_topic(topic)), |_| true, None)
-            .await
+        let (own, awaited) = self.ask_all(Kind::Count(encode_topic(topic)));
+        self.sum(own, awaited).await
     }
 
     /// The topics in the cluster that have the kind of `filter`, and match its name as a pattern.
     pub async fn topic_names(&self, filter: &Topic) -> BTreeSet<Bytes> {
-        let (own, awaited) = self.ask_all(Kind::List(encode_topic(filter)), |_| true, None);
+        let (own, awaited) = self.ask_all(Kind::List(encode_topic(filter)));
         let receipts = self.await_receipts(awaited).await.into_iter();
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }
@@ -105,61 +140,57 @@ impl Notifications {
         self.state().subscriptions.count_of_kind(kind)
     }
 
-    fn count<F: Fn(&Peer) -> bool>(
-        &self,
-        notice: Kind,
-        is_wanted: F,
-        trace: Option<&SpanScope>,
-    ) -> impl Future<Output = u64> + Send + use<'_, F> {
-        let (own, awaited) = self.ask_all(notice, is_wanted, trace);
-        async move {
-            let receipts = self.await_receipts(awaited).await;
-            own.subscribers + receipts.iter().map(|it| it.subscribers).sum::<u64>()
-        }
+    /// The number of subscribers in this node's receipt, and in those of the peers that answer in time.
+    async fn sum(&self, own: Receipt, awaited: Vec<oneshot::Receiver<Receipt>>) -> u64 {
+        let receipts = self.await_receipts(awaited).await;
+        own.subscribers + receipts.iter().map(|it| it.subscribers).sum::<u64>()
     }
 
-    /// Sends a notice to this node and to the peers that want it. Returns this node's receipt, and those to wait for.
-    pub(super) fn ask_all(
-        &self,
-        notice: Kind,
-        is_wanted: impl Fn(&Peer) -> bool,
-        trace: Option<&SpanScope>,
-    ) -> (Receipt, Vec<oneshot::Receiver<Receipt>>) {
+    /// Sends a notice to all nodes. Returns this node's receipt, and those to wait for.
+    pub(super) fn ask_all(&self, notice: Kind) -> (Receipt, Vec<oneshot::Receiver<Receipt>>) {
         let state = &mut *self.state();
         self.meet_members(state);
-        let awaited = self.ask_peers(state, &notice, is_wanted, trace);
+        let awaited = self.ask_peers(state, &notice, |_| true, None);
         (self.handle(state, self.context.own, notice), awaited)
     }
 
-    fn ask_peers(
+    /// Sends a notice to some peers. Returns the receipts to wait for.
+    pub(super) fn ask_peers(
         &self,
         state: &mut State,
         notice: &Kind,
-        is_wanted: impl Fn(&Peer) -> bool,
+        is_wanted: impl Fn(&mut Peer) -> bool,
         trace: Option<&SpanScope>,
     ) -> Vec<oneshot::Receiver<Receipt>> {
         let mut awaited = Vec::new();
-        for (node, peer) in state.peers.iter_mut().filter(|(_, peer)| is_wanted(peer)) {
-            let on_receipt =
-                if peer.is_responsive(self.context.clock.monotonic(), self.settings.peer_wait) {
-                    let (sender, receiver) = oneshot::channel();
-                    awaited.push(receiver);
-                    let span = trace.filter(|it| it.admit_part()).map(|scope| {
-                        let name = self
-                            .context
-                            .map
-                            .names
-                            .of(&self.context.view.borrow(), *node);
-                        let mut span = scope.child("peer.publish", SpanKind::Client);
-                        span.note([KeyValue::new("shard_cache.peer.name", name)]);
-                        span
-                    });
-                    OnReceipt::Send(sender, span)
-                } else {
-                    OnReceipt::Ignore
-                };
-            peer.send(notice.clone(), on_receipt);
+        for peer in state.peers.values_mut() {
+            if is_wanted(peer) {
+                awaited.extend(self.ask_peer(peer, notice, trace));
+            }
         }
         awaited
+    }
+
+    /// Sends a notice. Returns the receipt to wait for, if the peer is responsive.
+    fn ask_peer(
+        &self,
+        peer: &mut Peer,
+        notice: &Kind,
+        trace: Option<&SpanScope>,
+    ) -> Option<oneshot::Receiver<Receipt>> {
+        let context = &self.context;
+        if !peer.is_responsive(context.clock.monotonic(), self.settings.peer_wait) {
+            peer.send(notice.clone(), OnReceipt::Ignore);
+            return None;
+        }
+        let (sender, receiver) = oneshot::channel();
+        let span = trace.filter(|it| it.admit_part()).map(|scope| {
+            let name = context.map.names.of(&context.view.borrow(), peer.node);
+            let mut span = scope.child("peer.publish", SpanKind::Client);
+            span.note([KeyValue::new("shard_cache.peer.name", name)]);
+            span
+        });
+        peer.send(notice.clone(), OnReceipt::Send(sender, span));
+        Some(receiver)
     }
 }

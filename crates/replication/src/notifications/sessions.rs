@@ -1,6 +1,6 @@
 //! Sends notices to peers, receives theirs, and handles the loss of notices.
 //!
-//! A task for each peer has at most one call in flight, and never repeats a call. After a failed call, the node begins a
+//! A task for each peer has at most one call in flight. After a failed call, the node repeats its messages, and begins a
 //! new *session* with the peer. Each request and response names the sender's session. When either node's session
 //! changes, both forget what they knew of each other: watches are lost, and subscriptions are announced again.
 
@@ -12,18 +12,20 @@ use std::{
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer::{
-    NotifyRequest, NotifyResponse, Receipt, Session,
+    NotifyRequest, NotifyResponse, PublisherStatus, Receipt, Session,
     notice::{Kind, Prefixes},
 };
 use tokio::sync::{Notify, oneshot};
 
 use super::{
     EndedSession, Notifications,
-    peer::{OnReceipt, Peer, messages_in},
+    peer::{OnReceipt, Peer},
+    publisher::REPEAT_TIME,
     state::State,
-    wire::{self, decode_revision, decode_topic, encode_revision},
+    wire::{self, decode_revision, decode_topic, encode_revision, millis},
 };
 use crate::{
+    clock::Monotonic,
     key::Database,
     telemetry::traces::KeyValue,
     transport::LinkState,
@@ -32,25 +34,35 @@ use crate::{
 
 /// Interval of the checks for lost peers and changed owners.
 const TICK: Duration = Duration::from_millis(100);
-/// A node calls each peer at which it has watches at least this often, to learn whether the peer has lost them.
+/// A node calls each peer at which it has watches at least this often, to learn whether the peer has lost them. A node with
+/// subscribers calls all peers.
 const HEARTBEAT: Duration = Duration::from_millis(500);
 /// Pause after a failed call.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
+/// Longest pause between calls to a peer that is down.
+const OFFLINE_PAUSE: Duration = Duration::from_secs(5);
+/// A peer counts as running for this long after its last request, whatever gossip says.
+const HEARD_TIME: Duration = Duration::from_secs(5);
 
 /// A call to a peer, and what to do with its receipts.
 struct Call {
     session: u64,
     on_receipts: Vec<OnReceipt>,
-    /// Number of published messages in it.
-    messages: u64,
+    /// This node's process id in the request.
+    boot: u64,
+    began: Monotonic,
 }
 
 impl Notifications {
     /// Detects lost peers and changed owners, as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         loop {
+            let began = self.context.clock.monotonic();
             self.context.clock.tick(TICK).await;
+            let has_stalled =
+                self.context.clock.monotonic() > began + self.settings.peer_wait.max(TICK * 2);
             let state = &mut *self.state();
+            self.check_publishers(state, has_stalled);
             self.check_peers(state);
             self.check_watches(state);
             self.check_barriers(state);
@@ -62,35 +74,42 @@ impl Notifications {
         let boot = context.process.load(Ordering::Acquire);
         let has_new_boot = std::mem::replace(&mut state.boot, boot) != boot;
         let has_prefixes = !state.prefixes.is_empty();
-        // A peer that has restarted must learn the setting again.
-        let awaits_events = self.event_flags().has_channel() && state.subscriptions.len() > 0;
-        let members = if state.peers.is_empty() {
-            Vec::new()
-        } else {
-            self.members()
-        };
+        let has_subscribers = state.subscriptions.len() > 0;
         for node in state.peers.keys().copied().collect::<Vec<_>>() {
-            if !members.contains(&node) {
+            let (is_member, is_present) = (context.view.borrow().member(node))
+                .map_or((false, false), |it| {
+                    (!it.has_left(), it.liveness.is_present())
+                });
+            let peer = self.peer(state, node);
+            if !is_member && now >= peer.kept_until {
+                let loss = peer.publisher.end(now);
+                self.close_after(state, node, loss);
                 self.forget(state, node);
                 state.peers.remove(&node);
-            }
-            let Some(peer) = state.peers.get_mut(&node) else {
                 continue;
-            };
+            }
+            let is_lost = std::mem::replace(&mut peer.is_present, is_present) && !is_present;
+            peer.is_failing |= is_lost;
+            peer.withheld.prune();
+            peer.expire_messages(now.saturating_sub(REPEAT_TIME));
+            if has_new_boot {
+                // The peer would not recognise a repetition under the new process id.
+                peer.drop_messages(|_| true);
+            }
             let is_watching = peer.has_watches || has_prefixes;
             let is_cut_off = is_watching && !peer.is_failing && self.is_down(node);
-            if has_new_boot || peer.has_overflowed || (is_cut_off && peer.has_watches) {
+            if has_new_boot || is_lost || peer.has_overflowed || (is_cut_off && peer.has_watches) {
                 peer.discard_notices();
                 self.begin_session(state, node);
             } else if is_cut_off
-                || ((is_watching || awaits_events) && now >= peer.called_at + HEARTBEAT)
+                || ((is_watching || has_subscribers) && now >= peer.called_at + HEARTBEAT)
             {
                 peer.is_heartbeat_due = true;
                 peer.wake.notify_one();
             }
         }
-        // New members must learn of this node's prefixes. So must members that were down, and may have missed topics.
-        if has_prefixes || state.subscriptions.len() > 0 {
+        // New members must learn of this node's prefixes and topics.
+        if has_prefixes || has_subscribers {
             self.meet_members(state);
         }
     }
@@ -99,11 +118,23 @@ impl Notifications {
         self.context.transport.reach(node) == LinkState::Down
     }
 
-    /// The other members that are not down.
+    pub(super) fn is_up(&self, node: NodeId) -> bool {
+        self.context.transport.reach(node) == LinkState::Up
+    }
+
+    /// Whether gossip and the link agree that a peer is down, and it has not called for a while.
+    fn is_offline(&self, node: NodeId) -> bool {
+        let now = self.context.clock.monotonic();
+        let is_silent =
+            |it: &Peer| !it.is_present && it.heard_at.is_none_or(|at| now >= at + HEARD_TIME);
+        self.state().peers.get(&node).is_some_and(is_silent) && self.is_down(node)
+    }
+
+    /// The other members that have not left. Those that are down may still have subscribers.
     fn members(&self) -> Vec<NodeId> {
         let view = Arc::clone(&self.context.view.borrow());
-        let others = view
-            .present()
+        let others = (view.members.iter())
+            .filter(|it| !it.has_left())
             .map(|it| it.node_id)
             .filter(|it| *it != view.own);
         others.collect()
@@ -120,7 +151,10 @@ impl Notifications {
     pub(super) fn peer<'a>(&self, state: &'a mut State, node: NodeId) -> &'a mut Peer {
         state.peers.entry(node).or_insert_with(|| {
             state.sessions += 1;
-            let mut peer = Peer::new(state.sessions, &self.context);
+            let mut peer = Peer::new(node, state.sessions, state.last_published, &self.context);
+            if state.subscriptions.len() > 0 {
+                peer.note_unannounced(state.subscriptions.topic_set(), state.unsubscribed_at);
+            }
             announce(
                 &mut peer,
                 wire::all_topics(&state.subscriptions),
@@ -165,6 +199,7 @@ impl Notifications {
         state: &mut State,
         node: NodeId,
         seen: Session,
+        status: Option<PublisherStatus>,
     ) -> Result<(), EndedSession> {
         let peer = self.peer(state, node);
         let known = peer.theirs.unwrap_or(seen);
@@ -172,6 +207,12 @@ impl Notifications {
             return Err(EndedSession);
         }
         peer.theirs = Some(seen);
+        if let Some(status) = status {
+            let uptime = Duration::from_millis(status.uptime_millis).saturating_add(TICK);
+            let now = self.context.clock.monotonic();
+            let loss = peer.publisher.see_process(seen.boot, uptime, now);
+            self.close_after(state, node, loss);
+        }
         if known.boot != seen.boot {
             // Process ids have no order, so the message may be a late one. The peer must learn that this node forgets it.
             self.begin_session(state, node);
@@ -201,7 +242,11 @@ impl Notifications {
                 tracing::debug!(%error, peer = %node, "failed to deliver notices");
             }
             if !self.end_call(node, &wake, call, response.ok()) {
+                let latest = context.clock.monotonic() + OFFLINE_PAUSE;
                 context.clock.sleep(RETRY_PAUSE).await;
+                while self.is_offline(node) && context.clock.monotonic() < latest {
+                    context.clock.sleep(RETRY_PAUSE).await;
+                }
             }
         }
     }
@@ -230,7 +275,6 @@ impl Notifications {
 
     /// Ends a call to a former process of a peer. The notices that wait behind it go to the new process.
     fn abandon_call(&self, node: NodeId, wake: &Arc<Notify>, call: &Call) {
-        self.context.metrics.messages_dropped.inc_by(call.messages);
         let state = &mut *self.state();
         if let Some(peer) = state
             .peers
@@ -238,7 +282,18 @@ impl Notifications {
             .filter(|it| Arc::ptr_eq(&it.wake, wake))
         {
             peer.calling_since = None;
+            self.repeat_messages(state, node, call);
             self.begin_session(state, node);
+        }
+    }
+
+    /// Queues the messages of a failed call again. Drops all messages if the peer would not recognise a repetition.
+    fn repeat_messages(&self, state: &mut State, node: NodeId, call: &Call) {
+        let may_repeat = call.boot == state.boot && self.repeats_messages(node);
+        let peer = self.peer(state, node);
+        peer.repeat();
+        if !may_repeat {
+            peer.drop_messages(|_| true);
         }
     }
 
@@ -249,12 +304,17 @@ impl Notifications {
             .peers
             .get_mut(&node)
             .filter(|it| Arc::ptr_eq(&it.wake, wake))?;
+        let (began, status) = (
+            self.context.clock.monotonic(),
+            self.status_for(state.started, peer),
+        );
         Some(peer.take_notices().map(|(notices, on_receipts)| {
-            peer.calling_since = Some(self.context.clock.monotonic());
+            peer.calling_since = Some(began);
             let call = Call {
                 session: peer.session,
                 on_receipts,
-                messages: messages_in(notices.iter().filter_map(|it| it.kind.as_ref())),
+                boot: state.boot,
+                began,
             };
             let request = NotifyRequest {
                 sender: self.context.own.0,
@@ -264,6 +324,7 @@ impl Notifications {
                 }),
                 receiver: 0,
                 notices,
+                status: Some(status),
             };
             (request, call)
         }))
@@ -285,13 +346,19 @@ impl Notifications {
         else {
             return true;
         };
-        (peer.calling_since, peer.called_at) = (None, self.context.clock.monotonic());
+        let now = self.context.clock.monotonic();
+        (peer.calling_since, peer.called_at) = (None, now);
         let response = response.filter(|response| {
-            let seen = response.session.map(|it| self.see_session(state, node, it));
+            let seen =
+                (response.session).map(|it| self.see_session(state, node, it, response.status));
             seen == Some(Ok(())) && response.receipts.len() == call.on_receipts.len()
         });
         let Some(response) = response else {
-            self.context.metrics.messages_dropped.inc_by(call.messages);
+            if now < call.began + self.settings.peer_wait / 2 {
+                let loss = self.peer(state, node).publisher.note_refusal(now);
+                self.close_after(state, node, loss);
+            }
+            self.repeat_messages(state, node, &call);
             self.peer(state, node).discard_notices();
             self.begin_session(state, node);
             self.peer(state, node).is_failing = true;
@@ -302,6 +369,11 @@ impl Notifications {
         let peer = self.peer(state, node);
         peer.is_failing = false;
         let is_current = peer.session == call.session;
+        let is_behind = response.status.is_some_and(|it| it.is_behind);
+        peer.publisher.note_answer(call.began, is_behind);
+        if let Some((asked, answer)) = peer.confirm().zip(response.receipts.last()) {
+            self.close_withheld(state, node, asked, &answer.withheld_millis);
+        }
         for (on_receipt, receipt) in call.on_receipts.into_iter().zip(response.receipts) {
             match on_receipt {
                 OnReceipt::Send(waiter, span) => {
@@ -361,7 +433,16 @@ impl Notifications {
     pub fn receive(&self, request: NotifyRequest) -> Result<NotifyResponse, EndedSession> {
         self.expire_before(&request.notices);
         let (node, mut state) = (NodeId(request.sender), self.state());
-        self.see_session(&mut state, node, request.session.unwrap_or_default())?;
+        let theirs = request.session.unwrap_or_default();
+        self.see_session(&mut state, node, theirs, request.status)?;
+        let started = state.started;
+        let peer = self.peer(&mut state, node);
+        let now = self.context.clock.monotonic();
+        // Gossip may not know of a new process yet. If it is then cut off, its subscribers wait for `REPEAT_TIME`.
+        let is_new = (request.status).is_some_and(|it| it.uptime_millis < millis(HEARD_TIME));
+        let patience = HEARD_TIME + if is_new { REPEAT_TIME } else { Duration::ZERO };
+        (peer.heard_at, peer.kept_until) = (Some(now), now + patience);
+        let status = Some(self.status_for(started, peer));
         let session = Session {
             boot: state.boot,
             number: self.peer(&mut state, node).session,
@@ -371,7 +452,11 @@ impl Notifications {
             if let Some(Kind::Watch(key)) = &notice.kind {
                 watched.push((receipts.len(), key.clone()));
             }
-            let receipt = notice.kind.map(|kind| self.handle(&mut state, node, kind));
+            let is_repeated = matches!(notice.kind, Some(Kind::Publish(_)))
+                && !(self.peer(&mut state, node)).is_new_message(theirs.boot, notice.number);
+            let is_skipped = is_repeated || self.precedes_start(&state, notice.age_millis);
+            let kind = notice.kind.filter(|_| !is_skipped);
+            let receipt = kind.map(|kind| self.handle(&mut state, node, kind));
             receipts.push(receipt.unwrap_or_default());
         }
         self.remove_ended(&mut state);
@@ -383,6 +468,7 @@ impl Notifications {
         Ok(NotifyResponse {
             session: Some(session),
             receipts,
+            status,
         })
     }
 
@@ -393,6 +479,11 @@ impl Notifications {
         let topics = peer.map(|peer| &mut peer.topics.0);
         match kind {
             Kind::Publish(it) => receipt.subscribers = self.accept(state, it),
+            Kind::Lost(channels) => self.close_lost(state, sender, channels),
+            Kind::Withheld(asked) => {
+                receipt.withheld_millis = self.withheld_millis(state, sender, asked);
+            }
+            Kind::Rewrites(asked) => receipt = self.answer_rewrites(asked),
             Kind::Barrier(number) => state.barriers.receive(sender, number),
             Kind::BarrierPassed(number) => state.barriers.note_passed(sender, number),
             Kind::Subscribe(topic) => {

@@ -11,7 +11,7 @@ use super::{
     barrier_state::Barriers, keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes,
     topics::Subscriptions,
 };
-use crate::{context::NodeContext, ring::slot_snapshot::SlotSnapshot};
+use crate::{clock::Monotonic, context::NodeContext, ring::slot_snapshot::SlotSnapshot};
 
 pub(super) struct State {
     pub(super) subscriptions: Subscriptions,
@@ -24,6 +24,12 @@ pub(super) struct State {
     pub(super) boot: u64,
     /// The number of the newest session with any peer.
     pub(super) sessions: u64,
+    /// When this process started.
+    pub(super) started: Monotonic,
+    /// When this node has last published a message.
+    pub(super) last_published: Option<Monotonic>,
+    /// When this node last had no subscribers.
+    pub(super) unsubscribed_at: Monotonic,
     /// When a client has last set the flags of keyspace notifications, as a raw stamp. 0 if none has.
     pub(super) events_stamp: u64,
     /// The slot configurations against which the watches were last checked.
@@ -40,6 +46,9 @@ impl State {
             peers: BTreeMap::new(),
             boot: context.process.load(Ordering::Acquire),
             sessions: 0,
+            started: context.clock.monotonic(),
+            last_published: None,
+            unsubscribed_at: context.clock.monotonic(),
             events_stamp: 0,
             snapshot: context.map.snapshot.load(),
         }

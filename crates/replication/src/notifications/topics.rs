@@ -7,7 +7,7 @@ use std::{
 
 use bytes::Bytes;
 
-use super::ClientId;
+use super::{ClientId, gaps::TopicSet};
 use crate::subscription::{Topic, TopicKind};
 
 /// A node with more topics than this, or with longer names in all, asks its peers for all messages instead of listing
@@ -31,6 +31,10 @@ pub struct Delivery<'a> {
 pub trait Subscriber: Send + Sync + 'static {
     /// Queues a message for the client, without blocking.
     fn deliver(&self, delivery: &mut Delivery<'_>);
+
+    /// The client may have missed a message for this topic. Delivers no further message, and closes its connection without
+    /// blocking. Returns whether this call has closed it.
+    fn close(&self, topic: &Topic) -> bool;
 }
 
 /// What peers have to learn after a change of the subscriptions.
@@ -143,6 +147,23 @@ impl Subscriptions {
         count
     }
 
+    /// Closes the subscribers that a message on this channel would reach. Returns their number.
+    pub(super) fn close_reached(&self, channel: &Topic) -> usize {
+        self.reached(channel).map(close).sum()
+    }
+
+    /// Closes the subscribers of some topics. Returns their number.
+    pub(super) fn close_where(&self, is_affected: impl Fn(&Topic) -> bool) -> usize {
+        let affected = self.topics.iter().filter(|it| is_affected(it.0));
+        affected.map(close).sum()
+    }
+
+    pub(super) fn topic_set(&self) -> TopicSet {
+        let mut set = TopicSet::default();
+        self.topics.keys().for_each(|it| set.insert(it));
+        set
+    }
+
     /// The number that [`Self::deliver`] would return.
     pub(super) fn reach(&self, channel: &Topic) -> u64 {
         self.reached(channel).map(|(_, it)| it.len() as u64).sum()
@@ -166,6 +187,10 @@ impl Subscriptions {
         });
         names.collect()
     }
+}
+
+fn close((topic, subscribers): (&Topic, &Subscribers)) -> usize {
+    subscribers.values().filter(|it| it.close(topic)).count()
 }
 
 /// The topics that have subscribers at a peer. `None` if they are unknown or too many. The peer then gets all messages.
@@ -194,6 +219,10 @@ mod tests {
     impl Subscriber for Inbox {
         fn deliver(&self, delivery: &mut Delivery<'_>) {
             self.0.lock().unwrap().push(delivery.topic.name.clone());
+        }
+
+        fn close(&self, _: &Topic) -> bool {
+            true
         }
     }
 

@@ -1,5 +1,7 @@
 //! Converts topics and revisions to their protobuf messages, and back.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use shard_cache_proto::peer::{
     self,
@@ -7,7 +9,7 @@ use shard_cache_proto::peer::{
     topic::Kind as WireKind,
 };
 
-use super::{Topic, TopicKind, topics::Subscriptions};
+use super::{Topic, TopicKind, gaps::TopicSet, topics::Subscriptions};
 use crate::{
     store::Revision,
     version::{Stamp, Version},
@@ -27,13 +29,40 @@ pub(super) fn encode_topic(topic: &Topic) -> peer::Topic {
 
 /// Copies the name, so that it does not keep the whole request in memory.
 pub(super) fn decode_topic(topic: peer::Topic) -> Topic {
-    let kind = match topic.kind() {
+    Topic {
+        kind: kind_of(&topic),
+        name: Bytes::copy_from_slice(&topic.name),
+    }
+}
+
+fn kind_of(topic: &peer::Topic) -> TopicKind {
+    match topic.kind() {
         WireKind::Channel => TopicKind::Channel,
         WireKind::Pattern => TopicKind::Pattern,
         WireKind::ShardChannel => TopicKind::ShardChannel,
+    }
+}
+
+/// The channel, if the notice is a message.
+pub(super) fn channel_of(notice: &Kind) -> Option<Topic> {
+    let Kind::Publish(publication) = notice else {
+        return None;
     };
-    let name = Bytes::copy_from_slice(&topic.name);
-    Topic { kind, name }
+    publication.channel.as_ref().map(|it| Topic {
+        kind: kind_of(it),
+        name: it.name.clone(),
+    })
+}
+
+pub(super) fn encode_topics(set: &TopicSet) -> Topics {
+    Topics {
+        all: set.is_all,
+        topics: set.topics.iter().map(encode_topic).collect(),
+    }
+}
+
+pub(super) fn millis(duration: Duration) -> u64 {
+    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 pub(super) fn encode_revision(revision: Revision) -> peer::Revision {

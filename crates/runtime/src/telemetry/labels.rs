@@ -258,6 +258,8 @@ labels! {
         Unread = "unread",
         /// A Redis client did not read its messages or invalidations, and too many of them were waiting.
         Backlog = "backlog",
+        /// A Redis subscriber may have missed a message from another node.
+        MessagesLost = "messages_lost",
         /// A Redis client sent CLIENT KILL for this connection.
         Killed = "killed",
     }

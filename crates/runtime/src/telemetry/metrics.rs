@@ -130,7 +130,7 @@ metrics! {
     cached_scripts: Gauge,
     /// Memory for published messages, watches and reports of changed keys that wait to be sent to other nodes.
     notice_queue_bytes: Gauge,
-    /// Published messages for another node that may not have arrived, because the call failed or the queue was full.
+    /// Published messages for another node that were dropped, because its queue was full or it was unreachable for a minute.
     messages_dropped: Counter,
     /// Memory for keyspace events, and messages behind them, that wait until their order is known.
     held_message_bytes: Gauge,
@@ -423,6 +423,11 @@ impl Snapshot {
             "evictions",
             "Entries that this node evicted, because it had reached the limit on their number (capacity) or on their memory (memory). server.cache.policy decides which entries",
             by("reason", &reasons),
+        );
+        set.counter(
+            "protected_evictions",
+            "Protected entries that this node evicted, because they took more than their share of a limit: lock, list, stream, script or other. Also counted in evictions_total",
+            by("kind", &self.protected_evictions),
         );
         let states = [
             ("alive", self.members_alive),

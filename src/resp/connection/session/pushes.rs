@@ -44,6 +44,10 @@ impl Session {
         Some(self.client.mailbox.take(PUSH_BYTES))
     }
 
+    pub(in crate::resp) fn has_missed_pushes(&self) -> bool {
+        self.client.mailbox.is_closed()
+    }
+
     /// Ends the session if the users have changed, and the client may no longer use its channels, keys or MONITOR.
     fn may_receive_pushes(&mut self) -> bool {
         let accounts = &self.port.guard.accounts;

@@ -15,6 +15,7 @@ use crate::{
         },
     },
     sync::lock,
+    telemetry::ConnectionEnd,
 };
 
 /// Maximum number of channels and patterns to which one client subscribes.
@@ -38,6 +39,15 @@ impl Subscriber for Client {
             }
         });
         self.push(encoded.clone());
+    }
+
+    fn close(&self, topic: &Topic) -> bool {
+        // Invalidations come from the client's own node.
+        let is_closed = topic.name != "__redis__:invalidate" && self.mailbox.close();
+        if let Some(socket) = self.socket.as_ref().filter(|_| is_closed) {
+            socket.connection.end(ConnectionEnd::MessagesLost);
+        }
+        is_closed
     }
 }
 

@@ -261,7 +261,7 @@ impl Search<'_> {
         let is_open = |index: &usize| self.spans[*index].over_ns.is_none();
         let is_better = |one: &State, other: &State| {
             one != other
-                && one.register == other.register
+                && one.register.includes(&other.register)
                 && one
                     .done
                     .iter()

@@ -13,16 +13,20 @@ pub(super) struct Register {
     pub(super) ids: Option<Vec<ValueId>>,
     /// The key has at least this version.
     pub(super) version: Version,
+    /// The last change has at least this version. All later versions have the same value, and meet a condition on the version.
+    pub(super) changed_at: Version,
 }
 
 impl Register {
     pub(super) const EMPTY: Self = Self {
         ids: Some(Vec::new()),
         version: Version::new(0, 0, 0),
+        changed_at: Version::new(0, 0, 0),
     };
     pub(super) const ANYTHING: Self = Self {
         ids: None,
         version: Version::new(0, 0, 0),
+        changed_at: Version::new(0, 0, 0),
     };
 
     /// The state after an operation with a reply. `None` if this reply is impossible in the current state.
@@ -66,12 +70,16 @@ impl Register {
     /// The state if a write with an unknown outcome takes effect. `None` for a read, and for an update whose condition
     /// cannot be met in the current state.
     pub(super) fn after_unknown(&self, operation: &Operation) -> Option<Self> {
-        match operation.request {
-            Request::Get => None,
-            Request::Set { value, .. } => Some(self.changed(Change::Set(value))),
-            Request::Delete => Some(self.changed(Change::Delete)),
-            Request::Update { condition, change } => Some(self.meets(condition)?.changed(change)),
-        }
+        let after = match operation.request {
+            Request::Get => return None,
+            Request::Set { value, .. } => self.changed(Change::Set(value)),
+            Request::Delete => self.changed(Change::Delete),
+            Request::Update { condition, change } => self.meets(condition)?.changed(change),
+        };
+        Some(Self {
+            changed_at: after.version.next(),
+            ..after
+        })
     }
 
     /// Returns this state if its value can be the one that a reply shows, and `None` otherwise. `length` is the number
@@ -83,9 +91,16 @@ impl Register {
             Some(ids) => fits(ids).then(|| self.clone()),
             None => Some(Self {
                 ids: is_known.then(|| known.to_vec()),
-                version: self.version,
+                ..*self
             }),
         }
+    }
+
+    /// Whether this state has the value and the version of another one, and allows every operation that the other allows.
+    pub(super) fn includes(&self, other: &Self) -> bool {
+        self.ids == other.ids
+            && self.version == other.version
+            && self.changed_at <= other.changed_at
     }
 
     pub(super) fn words(&self) -> String {
@@ -124,11 +139,13 @@ impl Register {
             None | Some(Condition::UnchangedSinceNs(_)) => Some(self.clone()),
             Some(Condition::Absent) => (self.is_empty() != Some(false)).then(|| Self {
                 ids: Some(Vec::new()),
-                version: self.version,
+                ..*self
             }),
             Some(Condition::Version(version)) => {
-                let it = (self.is_empty() != Some(true)).then(|| self.clone())?;
-                it.at_least(version)
+                (self.is_empty() != Some(true) && version >= self.changed_at).then(|| Self {
+                    version: self.version.max(version),
+                    ..self.clone()
+                })
             }
         }
     }
@@ -162,6 +179,7 @@ impl Register {
         Self {
             ids,
             version: self.version,
+            changed_at: self.version,
         }
     }
 }

@@ -181,6 +181,14 @@ fn collections_have_a_json_form() {
     list.push_back(b"b");
     list.push_back(b"\xff");
     assert_eq!(json(list.into_value()), r#"["b",{"base64":"/w=="}]"#);
+    let mut stream = Stream::default();
+    let parts = ["a", "1", "b", "2", "a", "3", "a", "1"];
+    stream.add(stream::StreamId::MAX, &parts);
+    let entries = json(stream.into_value());
+    assert!(
+        entries.ends_with(r#"":{"a":["1","3","1"],"b":"2"}}"#),
+        "{entries}"
+    );
     let mut set = SortedSet::default();
     set.insert(b"most", f64::INFINITY);
     set.insert(b"some", 1.5);

@@ -284,9 +284,12 @@ impl DistributedTransaction<'_> {
             }
         }
         let (found, after) = Box::pin(self.rewrite(key, Some((id, outcome)))).await?;
-        Ok(after
-            .filter(|_| found == Some(version) || found == before)
-            .map(rewritten))
+        let after = after.filter(|_| found == Some(version) || found == before);
+        if let Some(after) = after.filter(|_| outcome == Outcome::Aborted) {
+            let rewrites = &self.coordinator.context.rewrites;
+            rewrites.record(key.hash(), after, before, changed.observed.mark_millis);
+        }
+        Ok(after.map(rewritten))
     }
 }
 

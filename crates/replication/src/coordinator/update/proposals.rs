@@ -59,7 +59,8 @@ impl UpdateCoordinator {
         options: RequestOptions,
         trace: Option<&Arc<SpanScope>>,
     ) -> Option<RoundsOutcome> {
-        if requests.iter().any(|it| it.is_proposed || it.is_empty())
+        // This node's own list may lack the receipt of a request that may have been applied.
+        if (requests.iter()).any(|it| it.is_proposed || it.is_empty() || it.unknown.is_some())
             || options.consistency != Consistency::Quorum
         {
             return None;
@@ -99,6 +100,9 @@ impl UpdateCoordinator {
         requests: &mut [UpdateRequest],
     ) -> Option<Draft> {
         requests.iter_mut().for_each(|it| it.is_proposed = true);
+        if self.context.chains.is_pending(key) {
+            return None;
+        }
         let copy = self
             .context
             .store
@@ -137,10 +141,15 @@ impl UpdateCoordinator {
                 record,
                 list,
                 results,
+                is_rewrite,
                 ..
             },
             base,
         ) = (computed, copy.base());
+        if is_rewrite {
+            let (known, mark_millis) = (copy.known.version(), copy.mark_millis());
+            (self.context.rewrites).record(key.hash(), record.version, known, mark_millis);
+        }
         let substitute = copy
             .record
             .and_then(|it| self.context.substitute_for(key, &placement, &it, &record));
