@@ -11,8 +11,8 @@ use crate::{
     client_request::{self, ClientRequest},
     cluster::Cluster,
     history::{
-        Condition, Consistency, Degrade, NoResponse, Outcome, RecordedResponse, Request, Response,
-        ValueId, Version,
+        Consistency, Degrade, NoResponse, Outcome, RecordedResponse, Request, Response, ValueId,
+        Version,
     },
     plant::PlantedBug,
     port,
@@ -25,11 +25,6 @@ pub(crate) async fn execute(cluster: &Cluster, api: &CacheApi, mut ask: ClientRe
     let plant = cluster.options().plant;
     if plant == Some(PlantedBug::SilentDegrade) {
         ask.degrade = Degrade::Accept;
-    }
-    if plant == Some(PlantedBug::MissTrusted)
-        && let Some(outcome) = refused_after_miss(api, ask).await
-    {
-        return outcome;
     }
     let outcome = port::execute(api, ask).await;
     match (plant, outcome) {
@@ -75,29 +70,6 @@ pub(crate) async fn transact(
         }
     }
     reply
-}
-
-/// Implements the bug `MissTrusted`. If an update needs a value and a read finds none, reports it as not applied.
-async fn refused_after_miss(api: &CacheApi, mut ask: ClientRequest) -> Option<Outcome> {
-    let Request::Update {
-        condition: Some(Condition::Version(_)),
-        ..
-    } = std::mem::replace(&mut ask.request, Request::Get)
-    else {
-        return None;
-    };
-    let Outcome::Ok(mut read) = port::execute(api, ask).await else {
-        return None;
-    };
-    let Response::Miss { version } = read.answer else {
-        return None;
-    };
-    read.answer = Response::Updated {
-        is_applied: false,
-        length: 0,
-        version,
-    };
-    Some(Outcome::Ok(read))
 }
 
 /// Implements the bug `HintCounted`. For a set with an unknown outcome, reports success if any node has stored the

@@ -1,18 +1,21 @@
 //! Clients that set, delete, read, scan and flush keys in a Redis database that no other simulated client uses.
 //!
 //! This module also checks the results, because they depend on the requests of all these clients. It records violations
-//! as [`Event::Broken`], and requires two things:
+//! as [`Event::Broken`], and requires three things:
 //!
 //! - After an acknowledged flush, reads and scans return nothing that was acknowledged before the flush started.
 //! - A scan includes each key whose value was acknowledged before the scan and can still be read after it. This is not
-//!   required of keys that a flush may have removed from some owners only. It is not required at all in runs with
-//!   little memory, in which one owner may evict a value that another one still holds.
+//!   required of keys that a flush may have removed from some owners only.
+//! - In runs with little memory, a miss is final: after a read or a scan has found no value, no read returns a value that was
+//!   acknowledged before. A miss is not judged if an owner has missed a write that another one has evicted (see `traces`).
 //!
 //! The checker later discards a violation if the write may have been lost, for example because too many owners lost
 //! their memory after it.
 
+mod traces;
+
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -27,6 +30,7 @@ use shard_cache_node::{
     },
     key::{Database, Key},
     keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
+    ring::SlotConfiguration,
     store::{Form, Value},
 };
 
@@ -75,10 +79,19 @@ struct LogEntry {
     result: Outcome,
 }
 
-/// All changes to the database.
+/// A read or a scan that has found no value of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+struct Miss {
+    began: Nanos,
+    ended: Nanos,
+    is_scan: bool,
+}
+
+/// All changes to the database, and the misses of each key that must be final.
 #[derive(Default)]
 struct ChangeLog {
     changes: Vec<LogEntry>,
+    misses: BTreeMap<u32, Vec<Miss>>,
 }
 
 impl ChangeLog {
@@ -128,6 +141,15 @@ impl ChangeLog {
         };
         let mut flushes = self.flushes_before(asked);
         flushes.find(|flush| !may_be_later(flush))
+    }
+
+    /// Finds a miss that began after the value was acknowledged, and ended before `asked`. If there is one, a read that
+    /// started at `asked` must not return the value. Also returns the set of the value.
+    fn miss_of(&self, key: u32, value: u64, asked: Nanos) -> Option<(Miss, LogEntry)> {
+        let set = self.set_of(value)?;
+        let mut misses = self.misses.get(&key)?.iter();
+        let miss = misses.find(|miss| set.ended < miss.began && miss.ended < asked)?;
+        (set.result == Outcome::Done && !self.may_be_flushed(set)).then_some((*miss, *set))
     }
 
     /// Whether a flush may have removed the value of `set` from some owners only, or may still remove it.
@@ -245,10 +267,28 @@ impl Client {
     /// Reads a key and returns the id of its value.
     async fn read(&mut self, key: u32) -> Option<u64> {
         let asked = self.cluster.world().now();
+        let owners = self.owners_with_traces(key);
         let Some(Ok(DatabaseReply::Value(value))) = self.ask(DatabaseRequest::Get(key)).await
         else {
             return None;
         };
+        let missed = value.and_then(|value| self.log().miss_of(key, value, asked));
+        if let Some((miss, set)) = missed {
+            let invariant = match miss.is_scan {
+                true => Invariant::ScanComplete,
+                false => Invariant::ReadYourWrites,
+            };
+            self.note_broken(
+                invariant,
+                Some(set.began),
+                format!(
+                    "key {key} of database {DATABASE}, read at {asked} ns, has the value of {set:?} after {miss:?}"
+                ),
+            );
+        }
+        if value.is_none() {
+            self.note_miss(key, owners, asked, false);
+        }
         let flush = value.and_then(|value| self.log().flush_of(value, asked).copied());
         if let Some(flush) = flush {
             self.note_broken(
@@ -262,8 +302,32 @@ impl Client {
         value
     }
 
+    /// The configuration of a key's slot, if a miss of the key must now be final.
+    fn owners_with_traces(&self, key: u32) -> Option<SlotConfiguration> {
+        if is_ample(&self.cluster.options().topology) {
+            return None;
+        }
+        let name = Bytes::from(format!("key-{key}"));
+        let key = Key::new(Database::new(DATABASE)?.stored(name));
+        traces::on_all_owners(&self.cluster, &key)
+    }
+
+    /// Records a miss that has just ended. `owners` is the result of [`Self::owners_with_traces`] from when it began.
+    fn note_miss(&self, key: u32, owners: Option<SlotConfiguration>, began: Nanos, is_scan: bool) {
+        if owners.is_some() && owners == self.owners_with_traces(key) {
+            let miss = Miss {
+                began,
+                ended: self.cluster.world().now(),
+                is_scan,
+            };
+            self.log().misses.entry(key).or_default().push(miss);
+            self.cluster.count_path("final miss", 1);
+        }
+    }
+
     async fn scan(&mut self) {
         let began = self.cluster.world().now();
+        let owners = Vec::from_iter((0..KEYS).map(|key| self.owners_with_traces(key)));
         let Some(listed) = self.list().await else {
             return;
         };
@@ -280,10 +344,16 @@ impl Client {
                 );
             }
         }
+        let stored = self.log().stored_before(began);
         if !is_ample(&self.cluster.options().topology) {
+            for key in stored.difference(&listed) {
+                self.note_miss(*key, owners[*key as usize], began, true);
+            }
+            for key in stored.difference(&listed) {
+                self.read(*key).await;
+            }
             return;
         }
-        let stored = self.log().stored_before(began);
         for key in stored.difference(&listed) {
             let Some(value) = self.read(*key).await else {
                 continue;
@@ -381,6 +451,7 @@ async fn execute(
         arrived: deadline,
         deadline,
         update_grace_millis: 0,
+        awaits_outcome: false,
         detail: Detail::ResultOnly,
     };
     let named = |name: String| Key::new(database.stored(Bytes::from(name)));
@@ -402,10 +473,7 @@ async fn execute(
         DatabaseRequest::Get(key) => (key, Command::Get),
         DatabaseRequest::Change(Change::Delete { key }) => (key, Command::Delete),
         DatabaseRequest::Change(Change::Set { key, id }) => {
-            let value = Value::Flat {
-                bytes: Bytes::copy_from_slice(&id.to_be_bytes()),
-                form: Form::Bytes,
-            };
+            let value = Value::of_flat(Bytes::copy_from_slice(&id.to_be_bytes()), Form::Bytes);
             let ttl = Ttl::Never;
             if may_join && id % 2 == 1 {
                 // Uses the batch path, which nodes take for Redis commands that arrive together.
@@ -469,6 +537,7 @@ mod tests {
         });
         ChangeLog {
             changes: changes.collect(),
+            ..ChangeLog::default()
         }
     }
 

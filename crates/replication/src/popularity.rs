@@ -29,8 +29,8 @@ const MESSAGE_COUNTS_MAX: usize = 2048;
 /// Maximum number of values that wait to be restored, and that are restored at a time. Further ones wait for their next report.
 const QUEUED_MAX: usize = 16_384;
 const RESTORED_MAX: usize = 8;
-/// A value gets a new version only from this access count on, because a new version aborts a WATCH.
-const SETTLED_COUNT_MIN: u8 = 3;
+/// If an owner has dropped even the ghost of a value, the value is restored only from this access count on.
+const FORGOTTEN_COUNT_MIN: u8 = 3;
 
 type Restores = mpsc::Sender<(AccessCount, Lacking)>;
 
@@ -116,7 +116,7 @@ async fn report(
         context.metrics.popular_reported.inc_by(counts.len() as u64);
         for (index, lacking) in result.lacking {
             if let Some(count) = counts.get(index as usize)
-                && (lacking == Lacking::Value || count.count >= SETTLED_COUNT_MIN)
+                && (lacking == Lacking::Value || count.count >= FORGOTTEN_COUNT_MIN)
                 && restores.try_send((*count, lacking)).is_err()
             {
                 context.metrics.popular_postponed.inc();

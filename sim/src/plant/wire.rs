@@ -40,6 +40,9 @@ pub(crate) fn handle_batch(
         // Passes the timestamp as the current time as well, so that the hybrid clock never rejects it as too far ahead.
         let _merged = parts.hybrid.observe(stamp, stamp.millis());
     }
+    if plant == PlantedBug::UnconfirmedForgotten {
+        batch.confirmed_stamp = 0;
+    }
     let (sender, clock) = (batch.sender, batch.clock);
     let mut changes = BTreeMap::new();
     let split = SplitReads::of(&mut batch);
@@ -59,6 +62,15 @@ pub(crate) fn handle_batch(
             change(parts, reply);
         }
         reply.receipts.iter_mut().for_each(|it| it.tamper(plant));
+        if plant == PlantedBug::EvictionIgnored
+            && reply.outcome() == Outcome::Miss
+            && reply.token.count_ones() % 2 == 0
+            && let Some(record) = &mut reply.record
+            && record.kind() == peer::record::Kind::Ghost
+        {
+            record.set_kind(peer::record::Kind::VersionOnly);
+            reply.set_outcome(Outcome::Ok);
+        }
         if reply.outcome() == Outcome::Miss {
             reply.record.take_if(|record| match record.kind() {
                 peer::record::Kind::Ghost => plant == PlantedBug::GhostIgnored,
@@ -412,6 +424,11 @@ impl Tamper for peer::SurveyResponse {
 impl Tamper for peer::NotifyRequest {
     fn tamper(&mut self, plant: PlantedBug) {
         freeze(plant, &mut self.session);
+        if plant == PlantedBug::MessagesNotRepeated {
+            for notice in self.notices.iter_mut().filter(|it| it.age_millis > 1000) {
+                notice.kind = None;
+            }
+        }
         if plant == PlantedBug::ChangesDropped {
             for notice in &mut self.notices {
                 // The empty notice stays in the request, because the sender expects a receipt for it.

@@ -17,6 +17,7 @@ use futures_util::future::{join_all, select_all};
 use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
 
 use super::{
+    copies::AwaitedCopies,
     requests::Requests,
     transactions::{ClientTransaction, Item},
 };
@@ -83,6 +84,8 @@ pub(in crate::resp) struct Blocked {
     pub(in crate::resp) attempts: Vec<(Vec<Key>, Source)>,
     pub(in crate::resp) timeout: Option<Duration>,
     pub(in crate::resp) streams: Option<Arc<dyn StreamStarts>>,
+    /// Set for WAIT, which has no keys.
+    pub(in crate::resp) copies: Option<AwaitedCopies>,
     /// Whether the client gets no reply.
     pub(in crate::resp) is_muted: bool,
     pub(in crate::resp) caller: Caller,
@@ -107,6 +110,17 @@ impl Blocked {
             Some(timeout) => self.port.guard.clock.sleep(timeout),
             None => Box::pin(std::future::pending()),
         };
+        if let Some(copies) = self.copies.take() {
+            let _waiting = Waiting::begin(&self);
+            let ended = async {
+                tokio::select! {
+                    biased;
+                    Ok(reply) = unblocked => Some(reply).filter(|it| !matches!(it, Reply::NullArray)),
+                    () = timeout => None,
+                }
+            };
+            return Box::pin(copies.run(&self.port, ended)).await;
+        }
         // Held while an element is taken. The command must not end during that time, or the element would be lost.
         let taking = FairMutex::new(());
         let first = match self.streams.take() {

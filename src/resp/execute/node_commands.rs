@@ -25,7 +25,7 @@ pub(in crate::resp) fn answer(port: &Port, client: Option<&Client>, question: Ab
         }
         About::Config(patterns) => settings::reply(port, kind, &patterns),
         About::Fixed(reply) => reply,
-        About::Replicas => Reply::count(
+        About::Replicas(..) => Reply::count(
             port.guard
                 .coordinator
                 .acknowledging_owners()

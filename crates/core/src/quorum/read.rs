@@ -3,6 +3,9 @@
 //!
 //! An owner remembers the version of a value that it has evicted or that has expired. This version is a *ghost*. When
 //! an owner has dropped ghosts, it only knows a *mark*, which is the highest version that it may have forgotten.
+//!
+//! An owner never stores a version again after it has *given it up*, that is, replaced it by a ghost or a mark. A read
+//! returns a value only if a majority has not given it up. A miss is *final* if no such majority is left.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -41,8 +44,8 @@ pub enum Newest {
     Nothing,
     /// Every value up to this version is invalid everywhere: it was deleted, has expired, or was flushed.
     Gone(Version),
-    /// An owner had a value of this version, but the value was evicted or has expired. No other owner returned a value
-    /// of this or a higher version.
+    /// An owner had a value of this version, but the value was evicted or has expired. Too few other owners still have
+    /// it, and none has returned a higher version.
     Ghost(Version),
     /// An owner has dropped its ghosts, so it may have had a newer version of the key than the other owners returned.
     /// The read returns a miss.
@@ -154,9 +157,7 @@ impl ReadTally {
     pub fn outcome(&self) -> ReadOutcome {
         let (good, prompt, late, unasked) = self.count_by_state();
         let is_enough = good >= self.requirement.required && self.is_rule_met();
-        // If an owner may have forgotten a newer version (`is_unsure`), a quorum does not end the read, because the
-        // remaining owners may still know that version.
-        if is_enough && !self.is_unsure() {
+        if is_enough && !self.depends_on_other_owners() {
             return ReadOutcome::Answered;
         }
         let wanted = if good >= self.requirement.required {
@@ -305,8 +306,19 @@ impl ReadTally {
         (!self.is_unsure_about(version)).then_some(version)
     }
 
-    /// Whether [`Self::newest`] is a miss although an owner that has not answered may have a value that a later read
-    /// returns.
+    /// Whether [`Self::newest`] is a miss that is not final, and that no write-back can make final. The owners that have
+    /// not answered may complete a majority for the value. The key must be settled before a client sees the miss.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.has_ghost_or_mark()
+            && self.best_answer().is_some_and(|(version, rank, _)| {
+                rank != Rank::Gone
+                    && (self.is_unsure_about(version) || self.is_outvoted(version, rank))
+                    && !self.is_final(Some(version))
+            })
+    }
+
+    /// Whether [`Self::newest`] is a miss that rests on ghosts or marks.
     #[must_use]
     pub fn may_be_evicted(&self) -> bool {
         let has_mark_above = |version| {
@@ -321,7 +333,7 @@ impl ReadTally {
                 Some((version, ..)) if self.is_unsure_about(version) => true,
                 Some((_, Rank::Ghost, _)) => true,
                 Some((version, Rank::Gone, _)) => has_mark_above(Some(version)),
-                Some((_, Rank::Version | Rank::LargeValue | Rank::Record, _)) => false,
+                Some((version, rank, _)) => self.is_outvoted(version, rank),
             }
     }
 
@@ -336,6 +348,9 @@ impl ReadTally {
         match self.best_answer() {
             None => Err(Newest::Nothing),
             Some((version, ..)) if self.is_unsure_about(version) => Err(Newest::Unsure),
+            Some((version, rank, _)) if self.is_outvoted(version, rank) => {
+                Err(Newest::Ghost(version))
+            }
             Some((.., position)) => Ok(position),
         }
     }
@@ -401,16 +416,37 @@ impl ReadTally {
         }
     }
 
-    /// Whether an owner without a record of the key may have had a newer version than the other owners returned.
-    /// Another owner should then be asked.
-    fn is_unsure(&self) -> bool {
-        self.replies
-            .iter()
-            .flatten()
-            .any(|it| mark_of(it).is_some())
-            && self
-                .best_answer()
-                .is_some_and(|(version, ..)| self.is_unsure_about(version))
+    #[inline]
+    fn has_ghost_or_mark(&self) -> bool {
+        let mut replies = self.replies.iter().flatten();
+        replies.any(|it| given_up_by(it).is_some())
+    }
+
+    /// Whether the answers of further owners can turn a miss into a hit. A quorum then does not end the read.
+    #[inline]
+    fn depends_on_other_owners(&self) -> bool {
+        self.has_ghost_or_mark()
+            && match self.best_answer() {
+                None => !self.is_final(None),
+                Some((version, ..)) if self.is_unsure_about(version) => true,
+                Some((version, Rank::Ghost, _)) => !self.is_final(Some(version)),
+                Some((version, rank, _)) => self.is_outvoted(version, rank),
+            }
+    }
+
+    /// Whether so many owners have given up `version` that the others cannot prove it current. With `None`, any mark
+    /// counts. A read that any owner can answer needs no final miss.
+    fn is_final(&self, version: Option<Version>) -> bool {
+        let given_up = self.replies.iter().flatten().filter_map(given_up_by);
+        let count = given_up.filter(|it| Some(*it) >= version).count();
+        self.requirement.rule == QuorumRule::AnyOwner
+            || count + self.witnesses_needed() > usize::from(self.requirement.owners)
+    }
+
+    /// Whether the best answer is a value that an owner has a ghost of, and too few owners have not given it up.
+    fn is_outvoted(&self, version: Version, rank: Rank) -> bool {
+        !matches!(rank, Rank::Ghost | Rank::Gone)
+            && self.lacks_witnesses(|it| given_up_by(it) < Some(version))
     }
 
     /// Whether `version`, the newest one that owners returned, may be outdated.
@@ -418,24 +454,32 @@ impl ReadTally {
     /// This is the case if an owner reports a mark at or above `version`, and the owners that answered without such a
     /// mark need not intersect every write quorum, or do not satisfy the `QuorumRule`.
     fn is_unsure_about(&self, version: Version) -> bool {
-        let is_sure = |reply: &ReadReply| mark_of(reply) < Some(version);
-        if self.replies.iter().flatten().all(is_sure) {
+        self.lacks_witnesses(|it| mark_of(it) < Some(version))
+    }
+
+    /// Whether an answer is no witness of a version, and the witnesses do not outweigh it. Without the `QuorumRule`, they
+    /// could all have copied a value that an earlier configuration has deleted.
+    fn lacks_witnesses(&self, is_witness: impl Fn(&ReadReply) -> bool + Copy) -> bool {
+        if self.replies.iter().flatten().all(is_witness) {
             return false;
         }
-        // The other owners' answers suffice if they form a majority or a read quorum, because either intersects every
-        // write quorum. Without the rule, they could all have copied a value that an earlier configuration has deleted.
+        let witnesses = self.votes(is_witness);
+        witnesses.clone().count() < self.witnesses_needed()
+            || !self.requirement.rule.is_met(witnesses)
+    }
+
+    /// A majority or a read quorum, because either intersects every write quorum.
+    fn witnesses_needed(&self) -> usize {
         let QuorumRequirement {
             owners,
             required,
             rule,
             ..
         } = self.requirement;
-        let sure = self.votes(is_sure);
-        let needed = match rule {
+        usize::from(match rule {
             QuorumRule::FullOwnerOfAllWrites => 1,
             QuorumRule::FullOwner | QuorumRule::AnyOwner => required.min(owners / 2 + 1),
-        };
-        sure.clone().count() < usize::from(needed) || !rule.is_met(sure)
+        })
     }
 
     /// Number of owners that hold `version`, or report it as deleted, expired or evicted. Returns 0 if these owners do
@@ -538,6 +582,17 @@ impl ReadTally {
             ReadReply::Holds { vote, .. } | ReadReply::Miss { vote, .. } => Some(*vote),
             ReadReply::Newer(_) | ReadReply::Failed(_) => None,
         })
+    }
+}
+
+/// The version of the ghost or the mark that an owner has reported. It stores no value of the key up to this version.
+const fn given_up_by(reply: &ReadReply) -> Option<Version> {
+    match reply {
+        ReadReply::Miss {
+            absence: Absence::Ghost(version),
+            ..
+        } => Some(*version),
+        _ => mark_of(reply),
     }
 }
 

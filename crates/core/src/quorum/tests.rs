@@ -505,27 +505,57 @@ fn an_unknown_key_is_a_miss_without_a_version() {
 }
 
 #[test]
-fn a_ghost_hides_older_values_but_not_its_own_version() {
+fn a_ghost_hides_older_values() {
     let newest = |other| {
         let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
         tally.record_reply(0, absent(Absence::Ghost(version(5))));
         tally.record_reply(1, other);
-        assert_eq!(tally.outcome(), ReadOutcome::Answered);
         (tally.newest(), tally.holders(version(5)))
     };
     assert_eq!(newest(holds(4)), (Newest::Ghost(version(5)), 1));
     assert_eq!(newest(MISS), (Newest::Ghost(version(5)), 1));
-    let same = Newest::Value {
-        function_reply: None,
-        version: version(5),
-        record: None,
-        holder: 1,
-        is_large: true,
-    };
-    assert_eq!(newest(holds(5)), (same, 2));
     assert_eq!(newest(holds(6)).0.version(), Some(version(6)));
     let gone = absent(Absence::Gone(version(5)));
     assert_eq!(newest(gone), (Newest::Gone(version(5)), 2));
+}
+
+#[test]
+fn the_third_owner_decides_about_a_value_that_one_owner_has_evicted() {
+    let ghost = || absent(Absence::Ghost(version(5)));
+    let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+    tally.record_reply(0, ghost());
+    tally.record_reply(1, holds(5));
+    assert_eq!(tally.outcome(), ReadOutcome::QueryMore { owners: 1 });
+    tally.ask(2);
+    for (third, is_hit, is_undecided) in [
+        (holds(5), true, false),
+        (MISS, true, false),
+        (ghost(), false, false),
+        (absent(Absence::Unsure(version(5))), false, false),
+        (ReadReply::Failed(Failure::NotSent), false, true),
+    ] {
+        let mut tally = tally.clone();
+        tally.record_reply(2, third);
+        assert_eq!(tally.outcome(), ReadOutcome::Answered);
+        assert_eq!(tally.newest() != Newest::Ghost(version(5)), is_hit);
+        assert_eq!(tally.may_be_evicted(), !is_hit);
+        assert_eq!(tally.is_undecided(), is_undecided);
+    }
+}
+
+#[test]
+fn a_miss_needs_a_third_owner_only_if_one_has_never_had_the_value() {
+    for given_up in [Absence::Ghost(version(5)), Absence::Unsure(version(5))] {
+        for (other, outcome) in [
+            (given_up, ReadOutcome::Answered),
+            (Absence::Untraced, ReadOutcome::QueryMore { owners: 1 }),
+        ] {
+            let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+            tally.record_reply(0, absent(given_up));
+            tally.record_reply(1, absent(other));
+            assert_eq!(tally.outcome(), outcome, "{given_up:?} {other:?}");
+        }
+    }
 }
 
 #[test]

@@ -37,7 +37,7 @@ impl Known {
         match (self, found) {
             (Self::Nothing(mark), Err(Absence::Unsure(theirs))) => theirs <= mark,
             (Self::Nothing(_), found) => found == Err(Absence::Untraced),
-            (Self::Value(own), Ok(theirs) | Err(Absence::Ghost(theirs)))
+            (Self::Value(own), Ok(theirs))
             | (Self::Gone(own), Err(Absence::Gone(theirs) | Absence::Ghost(theirs))) => {
                 theirs == own || is_changed && theirs < own
             }
@@ -66,6 +66,8 @@ pub struct OwnCopy {
     /// Whether another owner may still have a value that this one has evicted.
     pub may_be_evicted: bool,
     pub list: Option<Arc<ReceiptList>>,
+    /// The hybrid time of the oldest receipts that the next list keeps, in milliseconds.
+    pub receipts_since: u64,
 }
 
 impl OwnCopy {
@@ -94,7 +96,7 @@ impl OwnCopy {
             .as_deref()
             .unwrap_or(&none)
             .inherit(ballot, self.known.version());
-        list.prune();
+        list.prune(self.receipts_since);
         list
     }
 }

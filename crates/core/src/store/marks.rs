@@ -11,7 +11,10 @@
 //! above the cutoff, puts its key in doubt. Otherwise a write that was never acknowledged could reach a quorum below the
 //! mark of an owner that lacks it. One read would return it, and the next one a miss.
 
-use super::{Remnants, SlotSet, Store, ValuesDigest, shard::Shard, source::Source, totals::Amount};
+use super::{
+    Remnants, SlotSet, Store, ValuesDigest, entry::Position, shard::Shard, source::Source,
+    totals::Amount,
+};
 use crate::{
     key::Slot,
     sync::{atomic::Ordering::Relaxed, lock},
@@ -33,6 +36,14 @@ pub enum Pressure {
     High,
     /// Tombstones have reached their limit. The store rejects deletes and atomic updates.
     AtLimit,
+}
+
+impl Remnants {
+    /// Leaves out the ghosts and marks of some slots.
+    pub fn remove_ghosts_and_marks(&mut self, is_removed: impl Fn(Slot) -> bool) {
+        (self.ghosts).retain(|(position, _)| !is_removed(Position(*position).slot()));
+        self.marks.retain(|(slot, _)| !is_removed(*slot));
+    }
 }
 
 impl Store {
@@ -146,6 +157,18 @@ impl Store {
             let mut shard = lock(self.shard(*slot));
             shard.doubt_unlisted(*slot, *cutoff, listed.as_deref().unwrap_or_default());
             shard.raise_cutoff(*slot, *cutoff);
+        }
+    }
+
+    /// Removes the values of which the source of a slot handoff has ghosts. That source may be the only one in the cover that
+    /// has taken part in a miss.
+    pub fn adopt_evictions(&self, remnants: &Remnants, is_taken: impl Fn(Slot) -> bool) {
+        for (position, version) in &remnants.ghosts {
+            let position = Position(*position);
+            if position.slot().0 < self.limits.slots && is_taken(position.slot()) {
+                let mut shard = lock(self.shard(position.slot()));
+                self.change(&mut shard, |it| it.adopt_eviction(position, *version));
+            }
         }
     }
 

@@ -23,6 +23,9 @@ pub enum Origin {
     Client,
     /// A Set or Delete whose version is not known to be valid yet.
     Proposal,
+    /// A proposal that an owner stores only if it has stored the previous one of the same batch. With a base, it is the
+    /// proposal of an update.
+    Chained,
     /// A Set or Delete whose version is *valid*: a read quorum had only lower versions after the write began.
     Valid,
     /// The write-back of the newest version that a read has found. Owners confirm it like a valid write.
@@ -144,8 +147,10 @@ pub(super) fn rejection(
             VersionOrder::Untraced(known) | VersionOrder::Sealed(known),
             Source::Client | Source::Update(_),
         ) => Some(Applied::Newer { version: known }),
-        // A client that asks for what was given up is a reason to have it again; repair is none.
-        (VersionOrder::GivenUp, Source::Client | Source::Update(_) | Source::WriteBack(_)) => None,
+        // A read may have reported a miss because of the ghost. The record counts as stored and evicted.
+        (VersionOrder::GivenUp, Source::Client | Source::Update(_) | Source::WriteBack(_)) => {
+            Some(Applied::Same)
+        }
         (VersionOrder::Untraced(_), Source::Background(_) | Source::Handoff { .. }) => {
             Some(Applied::BelowMark)
         }

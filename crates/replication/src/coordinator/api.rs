@@ -1,15 +1,19 @@
 //! The methods of [`Coordinator`] that show its shared context to other modules.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::Monotonic,
-    coordinator::{Coordinator, HotKey, Unavailable, request::RequestError, settings::Policy},
+    coordinator::{
+        Coordinator, HotKey, RequestOptions, Unavailable, request::RequestError, settings::Policy,
+    },
     key::{Key, Slot},
     telemetry::Op,
+    transport::flow::LinkPermit,
     update::ValueLimits,
+    version::{Stamp, Version},
     workers::Workers,
 };
 
@@ -41,6 +45,34 @@ impl Coordinator {
     /// Lengthens a pause by up to its own length. The share differs by process and by `draw`.
     pub fn with_jitter(&self, pause: Monotonic, draw: u32) -> Monotonic {
         self.context.with_jitter(pause, draw)
+    }
+
+    /// Whether a pause of this node or congestion of its links may have delayed a request that began at this time.
+    #[must_use]
+    pub fn has_delayed(&self, began: Monotonic) -> bool {
+        (self.context.flow.delays).has_delayed(began, self.context.clock.monotonic())
+    }
+
+    /// Records that a peer has no open write below this version.
+    pub fn note_confirmed(&self, up_to: Version) {
+        let retention = &self.context.flow.confirmations.retention;
+        retention.confirm(up_to, self.context.now_millis());
+    }
+
+    /// Waits until the links can carry a transaction with arguments of this size.
+    ///
+    /// # Errors
+    /// They had no room for `server.limits.max_request_timeout`.
+    pub async fn admit_transaction(
+        &self,
+        bytes: usize,
+    ) -> Result<Option<LinkPermit<'_>>, Unavailable> {
+        if let Ok(permit) = self.context.try_admit_bytes(bytes) {
+            return Ok(permit);
+        }
+        let now = self.context.clock.monotonic();
+        let mut options = RequestOptions::quorum(now, now + self.context.outcome_timeout());
+        Box::pin(self.context.await_links_for(bytes, &mut options)).await
     }
 
     /// Whether only this node owns a key.
@@ -133,6 +165,11 @@ impl Coordinator {
     #[must_use]
     pub fn acknowledging_owners(&self) -> u8 {
         self.context.acknowledging_owners()
+    }
+
+    /// The owners that may lack a write that this node has coordinated up to `until`.
+    pub(crate) fn lagging_owners(&self, until: Stamp) -> BTreeSet<NodeId> {
+        self.context.in_flight.lagging_owners(until)
     }
 
     /// The error for a slot whose owners wait for failed members.

@@ -70,6 +70,8 @@ pub(super) struct ReadSummary {
     full_holders: OwnerSet,
     answered: u8,
     is_degraded: bool,
+    /// See [`ReadTally::is_undecided`].
+    pub(super) is_undecided: bool,
     pub(super) may_be_evicted: bool,
     pub(super) mark_millis: u64,
 }
@@ -92,6 +94,7 @@ impl ReadSummary {
                 full_holders: OwnerSet::NONE,
                 answered: holders,
                 is_degraded: false,
+                is_undecided: false,
                 may_be_evicted: false,
                 mark_millis: 0,
             };
@@ -113,6 +116,7 @@ impl ReadSummary {
             full_holders: disputed.map_or(OwnerSet::NONE, |it| tally.full_holders(it)),
             answered,
             is_degraded: tally.is_degraded(),
+            is_undecided: tally.is_undecided(),
             may_be_evicted: tally.may_be_evicted(),
             mark_millis: tally.mark().map_or(0, |it| it.stamp.millis()),
         }
@@ -139,7 +143,8 @@ pub(super) const UNSETTLED: RequestError =
 /// Whether a read may settle the key. Settling is an atomic update that keeps the value, and completes or replaces any
 /// unfinished update of the key.
 ///
-/// A read must settle the key if the key is in doubt, or if owners keep rejecting the write-back because of a promise.
+/// A read must settle the key if the key is in doubt, if its miss is not final, or if owners keep rejecting the write-back
+/// because of a promise.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum SettlePolicy {
     Allowed,
@@ -322,6 +327,9 @@ impl ReadCoordinator {
                                     ..done
                                 });
                             }
+                            Err(replies) if replies.is_undecided && !replies.is_degraded => {
+                                return self.read_settled(key, plan, options).await;
+                            }
                             Err(replies) => Box::pin(self.resolve(attempt, projection, replies)),
                         };
                     let resolution = resolving.await?;
@@ -423,6 +431,9 @@ impl ReadCoordinator {
         wall_millis: impl FnOnce() -> u64,
     ) -> Result<CommandResult, ReadSummary> {
         let (newest, degraded) = (&replies.newest, replies.is_degraded);
+        if replies.is_undecided && !degraded {
+            return Err(replies);
+        }
         let may_be_evicted = replies.may_be_evicted;
         let Some(version) = newest.version() else {
             return Ok(CommandResult {

@@ -212,10 +212,7 @@ fn set_to(value: &'static str) -> Command {
 }
 
 fn text(value: &'static str) -> Value {
-    Value::Flat {
-        bytes: Bytes::from_static(value.as_bytes()),
-        form: Form::Text,
-    }
+    Value::of_flat(Bytes::from_static(value.as_bytes()), Form::Text)
 }
 
 fn record(clock: &LeapClock, ahead_millis: u64, value: &'static str) -> Record {
@@ -476,10 +473,7 @@ async fn concurrent_fetches_of_large_values_are_limited() {
     let world = TestCluster::new();
     let large = PROMPT_VALUE_BYTES_MAX as usize + 1;
     let newest = Record {
-        body: crate::store::Body::Value(Value::Flat {
-            bytes: vec![b'x'; large].into(),
-            form: Form::Bytes,
-        }),
+        body: crate::store::Body::Value(Value::of_flat(vec![b'x'; large].into(), Form::Bytes)),
         ..record(&world.clock, 100, "")
     };
     world.put(1, newest.clone());
@@ -524,6 +518,24 @@ async fn a_conditional_delete_removes_a_value_that_two_owners_have_evicted() {
     world.set_behaviour(2, Behaviour::Answers);
     world.set_behaviour(1, Behaviour::Unreachable);
     assert!(world.get().await.unwrap().hit.is_none());
+}
+
+#[tokio::test]
+async fn a_miss_is_final_whichever_owners_answer_later() {
+    for (evicting, unreachable) in [([0, 1], 2), ([0, 2], 2), ([0, 0], 2), ([1, 1], 2)] {
+        let world = TestCluster::new();
+        let evicted = record(&world.clock, 0, "one");
+        for node in evicting {
+            world.put(node, Record::ghost(evicted.version));
+        }
+        (0..3).for_each(|node| world.put(node, evicted.clone()));
+        world.set_behaviour(unreachable, Behaviour::Unreachable);
+        assert!(world.get().await.unwrap().hit.is_none());
+        world.set_behaviour(unreachable, Behaviour::Answers);
+        assert!(world.get().await.unwrap().hit.is_none(), "{evicting:?}");
+        world.set_behaviour(1, Behaviour::Unreachable);
+        assert!(world.get().await.unwrap().hit.is_none(), "{evicting:?}");
+    }
 }
 
 #[tokio::test]

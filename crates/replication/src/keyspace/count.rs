@@ -1,33 +1,39 @@
 //! Counts the keys of a database.
 //!
-//! Small databases are counted exactly: a read quorum of the owners lists the keys, so that every acknowledged write
-//! counts. For a large database, one owner of each slot reports how many keys it has. Slots without an answer are
-//! assumed to have as many keys as the other slots have on average.
+//! Each reachable owner reports the number of keys in each slot, with a digest of the slot's values. If a quorum reports
+//! the same, the slot's count is exact. Otherwise the slot is *disputed*, and the coordinator lists its keys. If the
+//! disputed slots have too many keys for that, as in a large cache that evicts, the median of each slot's counts applies.
 
-use std::collections::HashSet;
+use std::{collections::HashSet, sync::Arc};
 
 use bytes::Bytes;
+use smallvec::SmallVec;
 
 use super::{
     Keyspace, ScanRequest,
-    query::{NEAREST_WAIT_MAX, Recipients},
-    tally::{OwnerReply, Quorum},
+    query::Recipients,
+    tally::{OwnerReply, Quorum, SlotTally, Tally},
 };
 use crate::{
     clock::Monotonic,
-    coordinator::{RequestError, quorum::OWNERS_MAX},
-    key::{Database, Slot},
+    coordinator::{RequestError, quorum::QuorumRule},
+    key::Database,
+    ring::slot::Vote,
+    slot_set::SlotSet,
+    store::SlotCount,
     survey::SurveyKind,
 };
 
-/// If a database has more keys than this, the count is an estimate.
+/// Disputed slots are listed only if they have at most this many keys of the database together.
 const NAMES_MAX: u64 = 10_000;
-/// If this node stores more values than this in all databases together, the count is an estimate.
+/// Disputed slots are listed only if this node stores about this many values of all databases in them, or fewer.
 const ENTRIES_MAX: usize = 200_000;
 
+/// The owners' counts of one slot.
+type Answers = SmallVec<[(SlotCount, Vote); 3]>;
+
 impl Keyspace {
-    /// Number of keys in a database. Exact if there are at most [`NAMES_MAX`], this node stores at most [`ENTRIES_MAX`]
-    /// values, and a read quorum of the owners answers. Otherwise an estimate.
+    /// Number of keys in a database.
     ///
     /// # Errors
     /// [`RequestError`] if no owner of any slot answers.
@@ -36,21 +42,46 @@ impl Keyspace {
         database: Database,
         deadline: Monotonic,
     ) -> Result<u64, RequestError> {
-        let count = self.count_at(0, database, deadline).await?;
-        if count > NAMES_MAX {
-            // An owner that has missed a flush still counts the flushed keys, so a second owner of each slot is asked
-            // too. If the second count is less than half of the first, that suggests a missed flush, and the second
-            // count is returned.
-            let next = self.count_at(1, database, deadline).await;
-            return Ok(next.ok().filter(|next| *next < count / 2).unwrap_or(count));
+        let clock = &self.context.clock;
+        let halfway = || deadline - deadline.saturating_sub(clock.monotonic()) / 2;
+        let snapshot = self.context.map.snapshot.load();
+        let slots = snapshot.slots().filter(|slot| self.covers(*slot));
+        let mut tally = self.tally(Quorum::Reachable, slots)?;
+        if tally.slots.is_empty() && self.within.is_some() {
+            return Ok(0);
         }
-        if self.context.store.stats().entries > ENTRIES_MAX {
-            return Ok(count);
+        let subject = SurveyKind::Count(database);
+        self.query(&mut tally, Recipients::All, &subject, halfway())
+            .await;
+        let (mut exact, mut estimate, mut unanswered) = (0, 0, 0);
+        let mut disputed = SlotSet::new();
+        for (slot_tally, mut answers) in tally.slots.iter().zip(answers_by_slot(&tally)) {
+            if let Some(keys) = agreed_count(&tally, slot_tally, &answers) {
+                exact += u64::from(keys);
+                continue;
+            }
+            disputed.insert(slot_tally.slot);
+            answers.sort_unstable_by_key(|(count, _)| count.keys);
+            match answers.get(answers.len() / 2) {
+                Some((median, _)) => estimate += u64::from(median.keys),
+                None => unanswered += 1,
+            }
         }
-        // If too few owners answer for an exact count, the estimate in `count` is returned.
-        let left = deadline.saturating_sub(self.context.clock.monotonic());
-        let by_name = self.count_names(database, self.context.clock.monotonic() + left / 2);
-        Ok(by_name.await.unwrap_or(count))
+        // A slot without an answer counts as much as the other slots on average.
+        let answered = tally.slots.len() as u64 - unanswered;
+        let missing = ((exact + estimate) * unanswered).checked_div(answered);
+        estimate += missing.ok_or(RequestError::NoQuorum {
+            answered: 0,
+            needed: 1,
+        })?;
+        let entries =
+            self.context.store.stats().entries * disputed.len() / snapshot.slots().count();
+        if disputed.is_empty() || estimate > NAMES_MAX || entries > ENTRIES_MAX {
+            return Ok(exact + estimate);
+        }
+        let disputed = self.within(Arc::new(disputed));
+        let listed = disputed.count_names(database, halfway()).await;
+        Ok(exact + listed.unwrap_or(estimate))
     }
 
     async fn count_names(
@@ -74,52 +105,42 @@ impl Keyspace {
         }
         Ok(names.len() as u64)
     }
+}
 
-    /// Counts the keys of each slot on one of its owners, and returns the total. The reachable owners of a slot are
-    /// ordered by preference, with this node first. The first `skipped` of them are left out, and the rest are asked in
-    /// turn until one answers.
-    async fn count_at(
-        &self,
-        skipped: usize,
-        database: Database,
-        deadline: Monotonic,
-    ) -> Result<u64, RequestError> {
-        let clock = &self.context.clock;
-        let mut incomplete: Vec<Slot> = self.context.map.snapshot.load().slots().collect();
-        incomplete.retain(|slot| self.covers(*slot));
-        if incomplete.is_empty() && self.within.is_some() {
-            return Ok(0);
-        }
-        let (slots, mut count) = (incomplete.len() as u64, 0u64);
-        for skip in skipped..OWNERS_MAX {
-            let left = deadline.saturating_sub(clock.monotonic());
-            if incomplete.is_empty() || left.is_zero() {
-                break;
-            }
-            let mut tally = self.tally(Quorum::One, incomplete.iter().copied())?;
-            let time = match skip {
-                0 if tally.slots.iter().all(|it| it.owners() > 2) => NEAREST_WAIT_MAX.min(left / 2),
-                _ => left / 2,
+/// The answers for each slot of the tally. If an owner has reported only an estimate of its total, its slots share it evenly.
+fn answers_by_slot(tally: &Tally) -> Vec<Answers> {
+    let mut answers = vec![Answers::new(); tally.slots.len()];
+    for OwnerReply {
+        indices, result, ..
+    } in &tally.replies
+    {
+        let voting = result.votes.iter().flatten().count() as u64;
+        let total_before = |slots| result.count.saturating_mul(slots) / voting;
+        let votes = indices.iter().zip(&result.votes).enumerate();
+        let votes = votes.filter_map(|(at, (index, vote))| Some((at, *index, (*vote)?)));
+        for (number, (at, index, vote)) in (0..).zip(votes) {
+            let count = match result.digests.get(at) {
+                Some(raw) => SlotCount::from_raw(*raw),
+                None => SlotCount {
+                    keys: (total_before(number + 1) - total_before(number)) as u32,
+                    digest: None,
+                },
             };
-            let until = clock.monotonic() + time;
-            let subject = SurveyKind::Count(database);
-            self.query(&mut tally, Recipients::After(skip), &subject, until)
-                .await;
-            let count_of = |reply: &OwnerReply| reply.result.count;
-            count += tally.replies.iter().map(count_of).sum::<u64>();
-            incomplete = tally
-                .incomplete()
-                .map(|slot_tally| slot_tally.slot)
-                .collect();
-        }
-        let counted = slots - incomplete.len() as u64;
-        let count = u128::from(count) * u128::from(slots);
-        match count.checked_div(u128::from(counted)) {
-            Some(count) => Ok(u64::try_from(count).unwrap_or(u64::MAX)),
-            None => Err(RequestError::NoQuorum {
-                answered: 0,
-                needed: 1,
-            }),
+            answers[index].push((count, vote));
         }
     }
+    answers
+}
+
+/// The count of a slot, if a read quorum and a majority of its owners have the same values.
+fn agreed_count(tally: &Tally, slot_tally: &SlotTally, answers: &Answers) -> Option<u32> {
+    let needed = tally.needed(slot_tally).max(slot_tally.owners() / 2 + 1);
+    let is_agreed = |count: &SlotCount| {
+        let votes = answers.iter().filter(|it| it.0 == *count).map(|it| it.1);
+        count.digest.is_some()
+            && votes.clone().count() >= usize::from(needed)
+            && QuorumRule::FullOwner.is_met(votes)
+    };
+    let agreed = answers.iter().map(|it| it.0).find(is_agreed)?;
+    Some(agreed.keys)
 }

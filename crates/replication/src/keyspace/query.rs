@@ -8,7 +8,7 @@ use shard_cache_membership::identity::NodeId;
 
 use super::{
     Keyspace,
-    tally::{OwnerReply, Quorum, SlotTally, Tally, small},
+    tally::{Quorum, SlotTally, Tally, small},
 };
 use crate::{
     clock::{BoxFuture, Monotonic},
@@ -39,8 +39,6 @@ pub(super) enum Recipients {
     Needed,
     /// All reachable owners.
     All,
-    /// One owner. The owners are sorted from nearest to farthest, and this number of them is skipped.
-    After(usize),
 }
 
 impl Keyspace {
@@ -68,7 +66,8 @@ impl Keyspace {
     }
 
     /// Queries the owners. Returns when all slots have a quorum, when all owners have answered or failed, or at the
-    /// deadline. After the quorum of a flush, waits up to [`EXTRA_WAIT`] for the remaining owners. If a flush must be
+    /// deadline. With [`Quorum::Reachable`], waits up to [`NEAREST_WAIT_MAX`] for the remaining owners whose links are up.
+    /// After the quorum of a flush, waits up to [`EXTRA_WAIT`] for the remaining owners. If a flush must be
     /// repeated, returns at once, so that its repetitions do not each wait for a silent owner.
     pub(super) async fn query(
         &self,
@@ -82,7 +81,9 @@ impl Keyspace {
         let answer_of =
             |owner, indices, answer: BoxFuture<_>| async move { (owner, indices, answer.await) };
         let mut own = None;
-        for (owner, indices) in self.assign(tally, recipients) {
+        let assignments = self.assign(tally, recipients);
+        let asked = Vec::from_iter(assignments.keys().copied());
+        for (owner, indices) in assignments {
             let slots = indices.iter().map(|index| &tally.slots[*index]);
             let survey = Survey {
                 slots: slots.map(|it| (it.slot, it.configuration.id())).collect(),
@@ -110,7 +111,7 @@ impl Keyspace {
                     .map(|synced| Ok(synced.map(|()| result)?));
                 pending.push(answer_of(owner, indices, Box::pin(synced)));
             } else {
-                tally.add(owner, OwnerReply { indices, result });
+                tally.add(owner, indices, result);
             }
         }
         let left = deadline.saturating_sub(context.clock.monotonic());
@@ -119,10 +120,19 @@ impl Keyspace {
         while !tally.is_overtaken(subject) {
             if !is_complete && tally.first_incomplete().is_none() {
                 is_complete = true;
-                if tally.quorum != Quorum::Flush {
-                    return;
-                }
-                timeout = context.clock.sleep(EXTRA_WAIT.min(left));
+                let extra = match tally.quorum {
+                    Quorum::Flush => EXTRA_WAIT,
+                    Quorum::Reachable => NEAREST_WAIT_MAX,
+                    Quorum::Read => return,
+                };
+                let left = deadline.saturating_sub(context.clock.monotonic());
+                timeout = context.clock.sleep(extra.min(left / 2));
+            }
+            let is_awaited = |it: &RingMember| {
+                !tally.answered.contains(it) && context.transport.reach(it.node_id) == LinkState::Up
+            };
+            if is_complete && tally.quorum == Quorum::Reachable && !asked.iter().any(is_awaited) {
+                return;
             }
             let (owner, indices, answer) = tokio::select! {
                 biased;
@@ -134,7 +144,7 @@ impl Keyspace {
             };
             match answer {
                 Ok(result) if self.observe(subject, result.clock) => {
-                    tally.add(owner, OwnerReply { indices, result });
+                    tally.add(owner, indices, result);
                 }
                 Ok(_) => {
                     context.metrics.hlc_rejected.inc();
@@ -163,12 +173,11 @@ impl Keyspace {
                 .filter(|((reach, ..), _)| *reach != LinkState::Down)
                 .collect();
             candidates.sort_unstable_by_key(|(distance, _)| *distance);
-            let (skipped, most) = match recipients {
-                Recipients::Needed => (0, tally.needed(slot_tally).into()),
-                Recipients::All => (0, candidates.len()),
-                Recipients::After(skipped) => (skipped, 1),
+            let most = match recipients {
+                Recipients::Needed => tally.needed(slot_tally).into(),
+                Recipients::All => candidates.len(),
             };
-            for (_, owner) in candidates.into_iter().skip(skipped).take(most) {
+            for (_, owner) in candidates.into_iter().take(most) {
                 assignments.entry(owner).or_default().push(index);
             }
         }

@@ -4,6 +4,9 @@
 //! answering owners list a key, the key exists. If only some of them list it, it may have just been written or deleted.
 //! The coordinator then reads the key to find out whether it exists.
 //!
+//! If a member evicts, the coordinator asks all reachable owners. Otherwise it would overlook a value that one owner has
+//! evicted and another has not received yet.
+//!
 //! Keys are ordered by their *position*, a number that consists of the key's slot and a part of its hash. An owner may
 //! truncate its answer, and then reports the position at which it stopped. A page ends at the lowest position at which
 //! an owner stopped, or before the first slot without a quorum. The next page starts there, so the scan misses no key
@@ -140,7 +143,11 @@ impl Keyspace {
             let all = snapshot
                 .slots()
                 .filter(|slot| reaches(*slot, wanted.cursor) && self.covers(*slot));
-            let mut tally = self.tally(Quorum::Read, all.take(slots))?;
+            let quorum = match self.is_any_member_evicting() {
+                true => Quorum::Reachable,
+                false => Quorum::Read,
+            };
+            let mut tally = self.tally(quorum, all.take(slots))?;
             let Some(last) = tally.slots.last() else {
                 return Ok(KeyPage::default());
             };
@@ -149,7 +156,7 @@ impl Keyspace {
             let left = deadline.saturating_sub(clock.monotonic());
             // The first attempt queries only as many owners as the quorum needs. Later attempts query all owners.
             let (recipients, time) = match attempts {
-                1 => (Recipients::Needed, NEAREST_WAIT_MAX.min(left / 3)),
+                1 if quorum == Quorum::Read => (Recipients::Needed, NEAREST_WAIT_MAX.min(left / 3)),
                 _ => (Recipients::All, left),
             };
             let until = clock.monotonic() + time;
@@ -172,6 +179,13 @@ impl Keyspace {
                 });
             }
         }
+    }
+
+    fn is_any_member_evicting(&self) -> bool {
+        let context = &self.context;
+        let members = Vec::from_iter(context.view.borrow().present().map(|it| it.node_id));
+        let evicts = |node| context.transport.evicts_at_entries(node).is_some();
+        context.replica.evicts_at_entries() > 0 || members.into_iter().any(evicts)
     }
 
     /// Merges the answers of the owners. `end` is the position after the queried slots.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use shard_cache_membership::identity::NodeId;
+
 use crate::{
     coordinator::{Policy, quorum::QuorumRule},
     key::Slot,
@@ -15,21 +17,12 @@ use crate::{
 /// Which owners of a slot must answer a query.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Quorum {
-    /// Any owner.
-    One,
     /// A read quorum. Each acknowledged write is on at least one owner in the quorum.
     Read,
+    /// A read quorum, and the other owners if they answer in time.
+    Reachable,
     /// Enough owners that every read quorum and every write quorum contains one of them.
     Flush,
-}
-
-impl Quorum {
-    const fn rule(self) -> QuorumRule {
-        match self {
-            Self::One => QuorumRule::AnyOwner,
-            Self::Read | Self::Flush => QuorumRule::FullOwner,
-        }
-    }
 }
 
 /// A queried slot and the answers for it.
@@ -59,6 +52,7 @@ pub(super) fn small(owners: usize) -> u8 {
 
 /// The reply of one owner, with the indices in `Tally::slots` of the slots that it was asked about.
 pub(super) struct OwnerReply {
+    pub(super) owner: NodeId,
     pub(super) indices: Vec<usize>,
     pub(super) result: SurveyResult,
 }
@@ -109,7 +103,12 @@ impl Tally {
         }
     }
 
-    pub(super) fn add(&mut self, owner: RingMember, reply: OwnerReply) {
+    pub(super) fn add(&mut self, owner: RingMember, indices: Vec<usize>, result: SurveyResult) {
+        let reply = OwnerReply {
+            owner: owner.node_id,
+            indices,
+            result,
+        };
         for (index, vote) in reply.indices.iter().zip(&reply.result.votes) {
             let slot_tally = &mut self.slots[*index];
             match vote {
@@ -132,8 +131,7 @@ impl Tally {
     pub(super) fn needed(&self, slot_tally: &SlotTally) -> u8 {
         let (policy, owners) = (&self.policy, slot_tally.owners());
         match self.quorum {
-            Quorum::One => 1,
-            Quorum::Read => policy.quorum_of(owners, policy.read_quorum),
+            Quorum::Read | Quorum::Reachable => policy.quorum_of(owners, policy.read_quorum),
             Quorum::Flush => {
                 let write = policy.quorum_of(owners, policy.write_quorum);
                 write.max(policy.cover_of(owners))
@@ -144,7 +142,7 @@ impl Tally {
     /// Whether a slot has a quorum.
     pub(super) fn is_complete(&self, slot_tally: &SlotTally) -> bool {
         let votes = slot_tally.votes.iter().copied();
-        slot_tally.answers() >= self.needed(slot_tally) && self.quorum.rule().is_met(votes)
+        slot_tally.answers() >= self.needed(slot_tally) && QuorumRule::FullOwner.is_met(votes)
     }
 
     /// Whether `subject` is a flush, and an owner has promised a ballot above its version. The flush must then be repeated.

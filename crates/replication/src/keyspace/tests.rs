@@ -89,6 +89,7 @@ impl TestCluster {
             arrived: Duration::ZERO,
             deadline: self.deadline(),
             update_grace_millis: 0,
+            awaits_outcome: false,
             detail: Detail::ResultOnly,
         };
         let request = Request {
@@ -102,10 +103,7 @@ impl TestCluster {
     }
 
     async fn set(&self, key: Key) {
-        let value = Value::Flat {
-            bytes: Bytes::from_static(b"value"),
-            form: Form::Bytes,
-        };
+        let value = Value::of_flat(Bytes::from_static(b"value"), Form::Bytes);
         let command = Command::Set {
             value,
             ttl: Ttl::Never,
@@ -195,6 +193,22 @@ async fn scans_return_every_key_that_a_quorum_has_stored() {
     assert!(listed.iter().eq(only_b));
     assert_eq!(world.scan(other, "other-", 30).await.len(), 200);
     assert_eq!(world.scan(other, "a", 30).await, [""; 0]);
+}
+
+#[tokio::test]
+async fn a_large_count_is_exact_although_owners_differ() {
+    let world = TestCluster::new();
+    let store = |name: String, nodes: &[_]| {
+        for node in nodes {
+            let store = world.peers.store(*node);
+            store.merge(&key(&name), record(Duration::ZERO), 0);
+        }
+    };
+    (0..12_000).for_each(|number| store(format!("key-{number}"), &[PEER, OTHER]));
+    assert_eq!(world.count().await, 12_000);
+    // All owners differ in the slot of this key, and only a listing finds it.
+    store("late".into(), &[OWN, PEER]);
+    assert_eq!(world.count().await, 12_001);
 }
 
 #[tokio::test]
@@ -335,10 +349,7 @@ async fn an_update_that_read_before_a_flush_fails_after_it() {
     let computed = Record {
         version: ballot,
         expires_at: None,
-        body: Body::Value(Value::Flat {
-            bytes: Bytes::from_static(b"computed"),
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(Bytes::from_static(b"computed"), Form::Bytes)),
     };
     for node in ALL {
         let applied = world

@@ -154,7 +154,7 @@ impl SlotCopy {
         merge: impl FnOnce(Vec<(Key, Record)>, &Remnants, Now) -> MergeResult,
     ) -> Result<CopiedPage, CopyError> {
         let (clock, mut bytes) = (&context.clock, page.records.len());
-        let mut records = records::decode(&page.records)?;
+        let mut records = records::decode_with_classes(&page.records, &page.classes)?;
         for (key, version) in page.references {
             let Some(record) = self.resolve(context, &key, version).await? else {
                 context.store.add_to_listing(&mut page.remnants, &key);
@@ -238,9 +238,14 @@ impl SlotCopy {
         self
     }
 
-    /// Leaves out the source's marks of some slots when the copy is finished.
-    pub(super) fn ignore_marks(&mut self, is_ignored: impl Fn(Slot) -> bool) {
-        self.remnants.marks.retain(|(slot, _)| !is_ignored(*slot));
+    /// Leaves out the source's ghosts and marks of some slots when the copy is finished.
+    pub(super) fn ignore_evictions(&mut self, is_ignored: impl Fn(Slot) -> bool) {
+        self.remnants.remove_ghosts_and_marks(is_ignored);
+    }
+
+    /// Removes the values of some slots that the source has ghosts of. Only slot handoff does this, before it finishes.
+    pub(super) fn adopt_evictions(&self, store: &Store, is_taken: impl Fn(Slot) -> bool) {
+        store.adopt_evictions(&self.remnants, is_taken);
     }
 
     /// Takes over the versions of removed values that the source remembers (ghosts, floors and marks), and the source's

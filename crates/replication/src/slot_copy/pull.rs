@@ -189,6 +189,8 @@ impl Pull {
                 }
             }
         }
+        // With a ghost, this node would reject the value from a source that has more room.
+        copy.ignore_evictions(|_slot| true);
         // `finish` skips versions of removed values whose timestamps are too far ahead of the local clock. Slot handoff
         // copies them later.
         let _ahead = copy

@@ -311,10 +311,12 @@ impl QueuedCopies {
                 .evicts_at_entries(source.node_id)
                 .is_some()
             {
-                copy.ignore_marks(|slot| sources::has_all_writes(&table, slot));
+                copy.ignore_evictions(|slot| sources::has_all_writes(&table, slot));
             }
+            let is_taken = |slot| confirmed.contains(slot) && is_wanted(&table, slot);
+            copy.adopt_evictions(&self.context.store, is_taken);
             copy.finish(&self.context, |slot| {
-                roots(slots)(slot).filter(|_| confirmed.contains(slot) && is_wanted(&table, slot))
+                roots(slots)(slot).filter(|_| is_taken(slot))
             })
         };
         self.check_drift(ahead)?;

@@ -1,7 +1,7 @@
 //! Keeps the evictions of one node from removing values on nodes that have room for them.
 //!
 //! A copy removes the values that its source lacks below its mark, because the source may have dropped their tombstones. A
-//! source that evicts also lacks current values there. A node therefore relies on it only if no better source makes it full.
+//! source that evicts also lacks current values there, and its ghosts remove values too. A node therefore relies on it only if no better source makes it full.
 
 use std::cmp::Reverse;
 

@@ -65,6 +65,10 @@ fn a_copy_with_the_same_state_confirms_the_base() {
 #[test]
 fn a_value_that_only_one_owner_serves_needs_a_prepare_round() {
     assert_eq!(confirms(Known::Gone(at(5)), Ok(at(5))), [false; 2]);
+    assert_eq!(
+        confirms(Known::Value(at(5)), Err(Absence::Ghost(at(5)))),
+        [false; 2]
+    );
     assert_eq!(confirms(Known::Nothing(at(5)), Ok(at(4))), [false; 2]);
     assert_eq!(
         confirms(Known::Value(at(5)), Err(Absence::Gone(at(5)))),

@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use super::{Position, Shard, head::INTENT};
-use crate::{key::Key, version::Version};
+use crate::{
+    key::{Key, Slot},
+    version::Version,
+};
 
 /// The shortest length of an epoch, in milliseconds. Only steps of expiry advance the epoch, so no change of the store
 /// needs the time.
@@ -57,6 +60,12 @@ impl Intents {
         if now_millis.abs_diff(self.epoch_began_millis) >= EPOCH_MILLIS {
             (self.epoch, self.epoch_began_millis) = (self.epoch + 1, now_millis);
         }
+    }
+
+    pub(in crate::store) fn has_any_in(&self, slot: Slot) -> bool {
+        self.held
+            .iter()
+            .any(|(_, position)| position.slot() == slot)
     }
 
     pub(in crate::store) fn len(&self) -> usize {

@@ -15,9 +15,10 @@ use crate::{
 
 impl Shard {
     /// Replaces `old` by `new` in the totals of their key's database. Both must be in the pages. Database 0 has no totals of its
-    /// own, so a key without a prefix byte costs nothing.
+    /// own.
     #[inline(always)]
     pub(super) fn account_database(&mut self, old: Option<&Stored>, new: Option<&Stored>) {
+        self.account_key(old, new);
         let counts =
             |it: &&Stored| it.head.flags & (PREFIXED | TOMBSTONE | GHOST | DECISION) == PREFIXED;
         let (old, new) = (old.filter(counts), new.filter(counts));

@@ -4,9 +4,12 @@
 
 use std::{
     cell::LazyCell,
+    collections::BTreeSet,
     iter::{from_fn, once},
     sync::Arc,
 };
+
+use shard_cache_membership::identity::NodeId;
 
 use crate::{
     clock::{Clock, Monotonic},
@@ -27,7 +30,7 @@ use crate::{
     telemetry::Metrics,
     trace::TraceParent,
     transport::Completions,
-    version::{DRIFT_MAX_MILLIS, Version},
+    version::{DRIFT_MAX_MILLIS, Stamp, Version},
 };
 
 /// Number of independently locked parts of the table.
@@ -47,6 +50,29 @@ pub struct InFlightRequests {
 impl InFlightRequests {
     pub(in crate::coordinator) fn hints(&self) -> &PendingHints {
         &self.hints
+    }
+
+    /// The owners that may lack a write that this node has stamped up to `until`, because they have not confirmed it yet, or
+    /// because hints are pending for them.
+    pub(in crate::coordinator) fn lagging_owners(&self, until: Stamp) -> BTreeSet<NodeId> {
+        let mut lagging = BTreeSet::new();
+        self.pending.for_each(|exchange| {
+            let writes = match exchange {
+                Exchange::Write(write) => std::slice::from_ref(write),
+                Exchange::WriteBatch(batch) => &batch.writes,
+                Exchange::Read(_) | Exchange::ReadBatch(_) | Exchange::Updates(_) => &[],
+            };
+            for write in writes.iter().filter(|it| it.record.version.stamp <= until) {
+                let owners = write.configuration.owners();
+                let missing = write
+                    .tally
+                    .missing()
+                    .filter_map(|it| owners.get(usize::from(it)));
+                lagging.extend(missing.map(|it| it.node_id));
+            }
+        });
+        lagging.extend(self.hints.targets_or_marked());
+        lagging
     }
 
     /// Creates an empty table. Hints for owners that missed a write go to `hints`.
@@ -103,6 +129,11 @@ impl InFlightRequests {
     /// Number of exchanges that have not ended.
     pub fn count(&self) -> usize {
         self.pending.len()
+    }
+
+    /// Whether the exchange with this token has not ended.
+    pub(in crate::coordinator) fn contains(&self, token: u64) -> bool {
+        (self.pending.inspect(Token::from_raw(token), |_| ())).is_some()
     }
 
     /// Adds an exchange to the table, where it stays at least until the returned handle is dropped.
@@ -258,6 +289,12 @@ impl ExchangeHandle<'_> {
     /// Waits until the exchange has an outcome, another owner must be asked, or the deadline has passed. Cancel-safe.
     pub(in crate::coordinator) async fn wait(&self) -> WakeReason {
         self.in_flight.pending.wait(self.token).await
+    }
+
+    /// Like [`Self::wait`], with a later deadline.
+    pub(in crate::coordinator) async fn wait_until(&self, deadline: Monotonic) -> WakeReason {
+        self.in_flight.pending.extend(self.token, deadline);
+        self.wait().await
     }
 
     pub(in crate::coordinator) fn not_sent(&self, position: u8) {

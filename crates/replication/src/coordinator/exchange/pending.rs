@@ -211,6 +211,15 @@ impl<E: Exchange> PendingTable<E> {
         self.len() == 0
     }
 
+    /// Visits all exchanges, each under the lock of its stripe.
+    pub fn for_each(&self, mut visit: impl FnMut(&E)) {
+        for stripe in &self.stripes {
+            let stripe = lock(stripe);
+            let entries = stripe.cells.iter().filter_map(|it| it.entry.as_ref());
+            entries.for_each(|it| visit(&it.exchange));
+        }
+    }
+
     /// Inserts an exchange and returns its token. The entry stays at least until [`PendingTable::release`].
     ///
     /// # Errors
@@ -334,6 +343,20 @@ impl<E: Exchange> PendingTable<E> {
             }
             Poll::Pending
         })
+    }
+
+    /// Gives an exchange a later deadline, even if the present one has passed. The caller must not have released it.
+    pub fn extend(&self, token: Token, deadline: Monotonic) {
+        let Some(mut stripe) = self.stripe(token).map(lock) else {
+            return;
+        };
+        if let Some(entry) = stripe.entry(token) {
+            (entry.schedule.deadline, entry.expired) = (deadline, false);
+            let next = entry.schedule.next();
+            stripe.note_deadline(next);
+        }
+        drop(stripe);
+        self.wake_sweeper();
     }
 
     /// Releases the caller's hold on an entry. Returns the exchange if it has ended and needs follow-up. If it has not

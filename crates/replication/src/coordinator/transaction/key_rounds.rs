@@ -173,7 +173,8 @@ impl DistributedTransaction<'_> {
                         ballot: ballot.unwrap_or_default(),
                         round,
                         receipts: receipts.map(Arc::new),
-                        is_on_quorum: is_spread || answers.newest.version().is_none(),
+                        is_on_quorum: (is_spread || answers.newest.version().is_none())
+                            && !answers.is_undecided,
                         may_be_evicted: answers.may_be_evicted,
                         mark_millis: answers.mark_millis,
                         newest: answers.newest,

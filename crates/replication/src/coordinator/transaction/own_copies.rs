@@ -42,6 +42,9 @@ impl OwnCopies {
     /// [`Setback::Leased`] if the key has an intent or a lock.
     pub fn read(&self, key: &Key, need: Need) -> Result<Option<KeyRead>, Setback> {
         let (context, now_millis) = (&self.0, self.0.now_millis());
+        if context.chains.is_pending(key) {
+            return Err(Setback::Leased);
+        }
         let copy = match self
             .has(key)
             .then(|| context.store.own_copy(key, now_millis))
@@ -140,7 +143,7 @@ impl DistributedTransaction<'_> {
             // A quorum may have answered without this node. Its newer record is then not known to be on a quorum.
             if done.version != read.version
                 || !is_same((read.version, read.has_value), (done.version, done.found))
-                || done.may_be_evicted && !read.may_be_evicted && !read.has_value
+                || done.may_be_evicted && !read.may_be_evicted
                 || done.mark_millis > read.mark_millis && !read.has_value
             {
                 return Err(Setback::Conflict);

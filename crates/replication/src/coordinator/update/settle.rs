@@ -8,7 +8,7 @@ use crate::{
     coordinator::{
         context::{SETTLE_TIMEOUT, recorder::Recorder},
         quorum::QuorumRule,
-        read::ReadPlan,
+        read::{ReadPlan, SettlePolicy},
         request::{CommandResult, Consistency, Detail, RequestError, RequestOptions},
         update::UpdateCoordinator,
     },
@@ -29,16 +29,19 @@ impl UpdateCoordinator {
     /// be able to tell that the value is current, and would delete it.
     ///
     /// A node that is about to evict leaves a key alone if a quorum finds its value. It has probably evicted this value,
-    /// and settling would store it again.
-    pub async fn settle_on_all(&self, key: Key) -> bool {
+    /// and settling would store it again. This does not apply if the store protects the value, because all owners need it.
+    pub async fn settle_on_all(&self, key: Key, is_protected: bool) -> bool {
         let arrived = self.context.clock.monotonic();
         let quorum = RequestOptions::quorum(arrived, arrived + SETTLE_TIMEOUT);
         let recorder = Recorder::off(&self.context);
-        let read = |options| {
-            self.reads
-                .read(&key, ReadPlan::of(Projection::Version), options, &recorder)
+        let read = |options, settling| {
+            let plan = ReadPlan {
+                settling,
+                ..ReadPlan::of(Projection::Version)
+            };
+            self.reads.read(&key, plan, options, &recorder)
         };
-        if self.context.store.is_about_to_evict() {
+        if !is_protected && self.context.store.is_about_to_evict() {
             // If each write needs all owners, none has missed a delete.
             let rule = self
                 .context
@@ -51,7 +54,7 @@ impl UpdateCoordinator {
                 detail: Detail::WithoutAccess,
                 ..quorum
             };
-            if read(without_access).await.is_ok_and(|it| it.found) {
+            if (read(without_access, SettlePolicy::Never).await).is_ok_and(|it| it.found) {
                 return true;
             }
         }
@@ -59,7 +62,7 @@ impl UpdateCoordinator {
             consistency: Consistency::All,
             ..quorum
         };
-        read(all).await.is_ok() && self.settle(&key, all).await.is_ok()
+        read(all, SettlePolicy::Allowed).await.is_ok() && self.settle(&key, all).await.is_ok()
     }
 
     /// Settles a key: completes an update that a failed coordinator left unfinished. Returns the key's value.

@@ -4,8 +4,7 @@ use std::time::Duration;
 
 use crate::{
     coordinator::{
-        context::{RequestAttempt, recorder::Recorder},
-        quorum::WriteOutcome,
+        context::recorder::Recorder,
         read::ReadPlan,
         request::{Consistency, Detail, RequestOptions},
         write::WriteCoordinator,
@@ -20,8 +19,8 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const AGE_MIN_MILLIS: u64 = 1000;
 
 impl WriteCoordinator {
-    /// Stores this node's value of a key on all owners, if a read of all owners returns it. Like any read, this writes the
-    /// value back, and settles the key if an owner rejects that. Returns `None` if it has not succeeded.
+    /// Stores this node's value of a key on all owners, if a read of all owners returns it. The value gets a new version,
+    /// because an owner never stores an evicted version again. Returns `None` if it has not succeeded.
     pub async fn restore(&self, key: Key, lacking: Lacking) -> Option<()> {
         let key = &key;
         let record = self.context.store.held_value(key, None)?;
@@ -42,20 +41,6 @@ impl WriteCoordinator {
             .await;
         read.ok()
             .filter(|it| it.found && it.version == Some(record.version))?;
-        let (placement, reference) = (
-            self.context.placement(key).ok()?,
-            self.context.own_reference(&record),
-        );
-        let attempt = RequestAttempt {
-            substitute: reference.as_ref(),
-            ..RequestAttempt::new(&placement, key, options, &recorder)
-        };
-        match (self.context.write_back(attempt, &record).await?, lacking) {
-            (WriteOutcome::Acknowledged, _) => Some(()),
-            (WriteOutcome::Superseded { .. }, Lacking::ValueAndGhost) => {
-                self.updates.settle(key, options).await.ok().map(drop)
-            }
-            _ => None,
-        }
+        self.updates.settle(key, options).await.ok().map(drop)
     }
 }
