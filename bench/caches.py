@@ -51,6 +51,12 @@ RESP = Protocol(
     get=b"*2\r\n$3\r\nGET\r\n$32\r\nkey-%028d\r\n",
     set=b"*5\r\n$3\r\nSET\r\n$32\r\nkey-%028d\r\n$%d\r\n%b\r\n$2\r\nEX\r\n$5\r\n86400\r\n",
     ping=b"*1\r\n$4\r\nPING\r\n", pong=b"+PONG\r\n", hit=b"$", miss=b"$-", stored=b"+OK\r\n")
+# The requests for a value that is cached as the only field of a hash. Writing it has two replies.
+HASH_GET = b"*3\r\n$4\r\nHGET\r\n$32\r\nkey-%028d\r\n$1\r\nf\r\n"
+HASH_SET = (b"*4\r\n$4\r\nHSET\r\n$32\r\nkey-%028d\r\n$1\r\nf\r\n$%d\r\n%b\r\n"
+            b"*3\r\n$6\r\nEXPIRE\r\n$32\r\nkey-%028d\r\n$5\r\n86400\r\n")
+# In a workload with hashes, only one key in this many has a string.
+STRING_PERIOD = 4
 MEMCACHED_TEXT = Protocol(
     get=b"mg key-%028d v\r\n", set=b"set key-%028d 0 86400 %d\r\n%b\r\n",
     ping=b"mn\r\n", pong=b"MN\r\n", hit=b"VA", miss=b"EN", stored=b"STORED\r\n")
@@ -81,20 +87,27 @@ class Server:
             replies += part
         return bytes(replies).removesuffix(self.protocol.pong)
 
-    def get(self, keys: Sequence[int]) -> list[int]:
+    def is_hash(self, key: int) -> bool:
+        return key % STRING_PERIOD > 0 and self.name != MEMCACHED
+
+    def get(self, keys: Sequence[int], has_hashes: bool = False) -> list[int]:
         """Reads the keys. Returns those that missed, each once."""
-        markers = self.exchange(self.protocol.get * len(keys) % tuple(keys)).translate(None, NOT_MARKERS)
+        formats = (b"".join([HASH_GET if self.is_hash(key) else self.protocol.get for key in keys]) if has_hashes
+                   else self.protocol.get * len(keys))
+        markers = self.exchange(formats % tuple(keys)).translate(None, NOT_MARKERS)
         is_miss = markers.replace(self.protocol.miss, b"\1").replace(self.protocol.hit, b"\0")
         if len(is_miss) != len(keys) or is_miss.strip(b"\0\1"):
             raise ValueError(f"unexpected replies of {self.name} to reads: {markers[:400]!r}")
         return list(dict.fromkeys(itertools.compress(keys, is_miss)))
 
-    def set(self, keys: Sequence[int], value_sizes: Sequence[int]) -> None:
+    def set(self, keys: Sequence[int], value_sizes: Sequence[int], has_hashes: bool = False) -> None:
         """Writes the keys. `value_sizes` is indexed by key."""
-        request = self.protocol.set
-        replies = self.exchange(b"".join([request % (key, value_sizes[key], VALUE[:value_sizes[key]]) for key in keys]))
+        request, hashes = self.protocol.set, set(filter(self.is_hash, keys) if has_hashes else ())
+        replies = self.exchange(b"".join([
+            HASH_SET % (key, value_sizes[key], VALUE[:value_sizes[key]], key) if key in hashes
+            else request % (key, value_sizes[key], VALUE[:value_sizes[key]]) for key in keys]))
         rejected = 0 if self.name == NODE else replies.count(MEMCACHED_NO_ROOM) + replies.count(REDIS_NO_ROOM)
-        if replies.count(self.protocol.stored) + rejected != len(keys):
+        if replies.count(self.protocol.stored) + replies.count(b":") + rejected != len(keys) + len(hashes):
             errors = replies.replace(self.protocol.stored, b"")
             raise ValueError(f"unexpected replies of {self.name} to writes: {errors[:400]!r}")
         self.rejected_writes += rejected

@@ -33,6 +33,8 @@ class Workload:
 
     requests: list[int]
     value_sizes: list[int]
+    # Whether most values are cached as hashes.
+    has_hashes: bool = False
 
     def working_set_bytes(self) -> int:
         return sum(self.value_sizes) + KEY_BYTES * len(self.value_sizes)
@@ -86,10 +88,12 @@ TRACES: dict[str, Callable[[pathlib.Path], Requests]] = {
     "cloudPhysicsIO.csv.xz": cloudphysics,
     "request.trace.xz": webcachesim,
 }
+WITH_HASHES = "zipf-0.9-hashes"
 SEEDED: dict[str, Callable[[], Requests]] = {
     "zipf-0.9": functools.partial(zipf, 0.9),
     "zipf-1.0-churn": functools.partial(zipf, 1.0, has_churn=True),
     "zipf-1.0-churn-scans": functools.partial(zipf, 1.0, has_churn=True, has_scans=True),
+    WITH_HASHES: functools.partial(zipf, 0.9),
 }
 
 
@@ -107,7 +111,7 @@ def load(directory: pathlib.Path | None, name: str, requests_max: int) -> Worklo
     source = SEEDED[name]() if directory is None else TRACES[name](directory / name)
     generator = random.Random(SEED)
     numbers: dict[int, int] = {}
-    workload = Workload([], [])
+    workload = Workload([], [], has_hashes=name == WITH_HASHES)
     try:
         for key, size in itertools.islice(source, requests_max):
             number = numbers.setdefault(key, len(numbers))

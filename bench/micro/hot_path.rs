@@ -52,10 +52,7 @@ fn key(number: u64) -> Key {
 const VALUE: &[u8] = &[7; 100];
 
 fn value() -> Value {
-    Value::Flat {
-        bytes: Bytes::from_static(VALUE),
-        form: Form::Bytes,
-    }
+    Value::of_flat(Bytes::from_static(VALUE), Form::Bytes)
 }
 
 fn record(stamp: u64, expires_at: Option<u64>) -> Record {
@@ -181,6 +178,7 @@ fn codec(criterion: &mut Criterion) {
         clock: 3,
         operations: (0..TOGETHER).map(operation).collect(),
         accepts_trees: true,
+        ..Default::default()
     };
     let encoded = Bytes::from(batch.encode_to_vec());
     let mut group = criterion.benchmark_group("codec");
@@ -198,6 +196,7 @@ fn operation(number: u64) -> peer::Operation {
     let write = peer::Write {
         key: key(number).bytes().clone(),
         record: Some(peer::Record {
+            retention: 0,
             stamp: number,
             writer: 1,
             expires_at: 1 << 41,

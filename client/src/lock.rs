@@ -53,7 +53,7 @@ impl Default for LockOptions {
 ///
 /// A lock normally keeps clients from doing the same work at the same time, even if a node fails. Mutual exclusion is
 /// not guaranteed: two clients can hold the lock at once for a short time. This happens if the cache evicts the lock
-/// because it is low on memory, or if a holder is paused and resumes without noticing that the lock has expired.
+/// because locks take more than half of its memory, or if a holder is paused and resumes without noticing that the lock has expired.
 ///
 /// If two holders at once would corrupt data, use [`token`](Self::token) as a fencing token: send it with every write
 /// to the protected resource, and reject tokens there that are lower than the highest one seen.

@@ -236,6 +236,16 @@ groups:
           description: Entries are evicted within minutes. The cache is too small for its working set.
           runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#evictionstorm
 
+      - alert: LocksOrJobsEvicted
+        expr: >-
+          sum by (job, namespace, cluster, instance, kind)
+          (increase(shardcache_protected_evictions_total{kind=~"lock|list|stream"}[15m])) > 0
+        labels: {severity: page}
+        annotations:
+          summary: "{{ $labels.instance }} has evicted a {{ $labels.kind }}"
+          description: Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost.
+          runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
+
       - alert: ConfigReloadFailed
         expr: shardcache_config_last_reload_successful == 0
         for: 5m

@@ -511,6 +511,54 @@ tests:
               summary: "n1:8081 evicts more than 1 % of its entries per second"
               description: "Entries are evicted within minutes. The cache is too small for its working set."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#evictionstorm
+  # LocksOrJobsEvicted: one alert for each kind, but none for cached hashes
+  - interval: 1m
+    input_series:
+      - series: 'shardcache_protected_evictions_total{job="shard-cache", instance="n1:8081", kind="lock"}'
+        values: '0x5 1x30'
+      - series: 'shardcache_protected_evictions_total{job="shard-cache", instance="n1:8081", kind="list"}'
+        values: '0x5 1x30'
+      - series: 'shardcache_protected_evictions_total{job="shard-cache", instance="n1:8081", kind="stream"}'
+        values: '0x5 1x30'
+      - series: 'shardcache_protected_evictions_total{job="shard-cache", instance="n1:8081", kind="other"}'
+        values: '0+1000x35'
+    alert_rule_test:
+      - alertname: LocksOrJobsEvicted
+        eval_time: 4m
+        exp_alerts: []
+      - alertname: LocksOrJobsEvicted
+        eval_time: 8m
+        exp_alerts:
+          - exp_labels:
+              severity: "page"
+              job: "shard-cache"
+              instance: "n1:8081"
+              kind: "lock"
+            exp_annotations:
+              summary: "n1:8081 has evicted a lock"
+              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
+          - exp_labels:
+              severity: "page"
+              job: "shard-cache"
+              instance: "n1:8081"
+              kind: "list"
+            exp_annotations:
+              summary: "n1:8081 has evicted a list"
+              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
+          - exp_labels:
+              severity: "page"
+              job: "shard-cache"
+              instance: "n1:8081"
+              kind: "stream"
+            exp_annotations:
+              summary: "n1:8081 has evicted a stream"
+              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
+      - alertname: LocksOrJobsEvicted
+        eval_time: 30m
+        exp_alerts: []
   # ConfigReloadFailed: the last reload was rejected
   - interval: 1m
     input_series:

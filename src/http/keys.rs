@@ -173,7 +173,7 @@ async fn read_reserved(
         let enough = room.take().filter(|_| reserved >= bytes);
         if let Some(room) = enough.or_else(|| guard.transit.try_reserve(bytes)) {
             let bytes = room.attach_to(body);
-            hit.value = Value::Flat { bytes, form };
+            hit.value = Value::of_flat(bytes, form);
             return Ok(read);
         }
         drop((read, body));

@@ -141,9 +141,9 @@ impl Node {
         let copier =
             |settle| Copier::new(context(), config.repair.bytes_per_second_max as u64, settle);
         let coordinator = Arc::clone(&status.coordinator);
-        let settle = move |key| -> BoxFuture<bool> {
+        let settle = move |key, is_protected| -> BoxFuture<bool> {
             let coordinator = Arc::clone(&coordinator);
-            Box::pin(async move { coordinator.updates.settle_on_all(key).await })
+            Box::pin(async move { coordinator.updates.settle_on_all(key, is_protected).await })
         };
         let repair = Repair::new(
             context(),

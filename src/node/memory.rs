@@ -255,10 +255,7 @@ mod tests {
             key_hash: Default::default(),
         });
         for number in 0..80 {
-            let value = Value::Flat {
-                bytes: vec![0; 1 << 20].into(),
-                form: Form::Bytes,
-            };
+            let value = Value::of_flat(vec![0; 1 << 20].into(), Form::Bytes);
             let record = Record {
                 version: Version::new(Stamp::new(1, 0), 1),
                 expires_at: None,

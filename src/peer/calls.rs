@@ -118,6 +118,7 @@ impl PeerParts {
             sender: self.queries.boot(),
             clock: self.present_clock(),
             records: records::encode(&page.records),
+            classes: records::encode_classes(&page.records),
             next_cursor: page.next_cursor,
             ..wire::encode_remnants(&page.remnants)
         }))
@@ -222,7 +223,7 @@ impl PeerParts {
     ) -> Reply<peer::DeliverResponse> {
         self.check_recovered()?;
         self.observe(request.clock);
-        let records = records::decode(&request.records)
+        let records = records::decode_with_classes(&request.records, &request.classes)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let epoch = self.wal.epoch();
         self.wal.check_writable().map_err(unavailable)?;

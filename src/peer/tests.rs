@@ -114,10 +114,7 @@ fn stamped(millis: u64) -> Record {
     Record {
         version: Version::new(Stamp::new(millis, 0), 7),
         expires_at: None,
-        body: Body::Value(Value::Flat {
-            bytes: Bytes::from_static(b"value"),
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(Bytes::from_static(b"value"), Form::Bytes)),
     }
 }
 
@@ -134,6 +131,7 @@ async fn a_delivery_rejects_records_with_versions_too_far_ahead() {
     let request = peer::DeliverRequest {
         root: ring_of(&[OWN]).root(),
         records: records::encode(&batch),
+        classes: records::encode_classes(&batch),
         ..Default::default()
     };
     let answer = api.deliver(Request::new(request)).await.unwrap();
@@ -168,6 +166,7 @@ async fn slots_with_dropped_hints_are_marked_for_repair() {
     let slots: SlotSet = [3, 9].into_iter().map(Slot).collect();
     let request = peer::DeliverRequest {
         records: records::encode(&[]),
+        classes: records::encode_classes(&[]),
         repair: slots.to_bytes().into(),
         ..Default::default()
     };

@@ -2,6 +2,7 @@
 //! capacity. `policies` tests nodes that may evict only some entries, or none.
 
 mod policies;
+mod protected;
 
 use shard_cache_client::{CallOptions, Client, Ttl, Value};
 

@@ -13,17 +13,20 @@ use crate::{
     key::{Database, Key},
     patch,
     tree::{INTENT_SEQUENCE, Tree, TreeKind, changes_to_intent},
-    value::{Form, STEP_BYTES, Value, tree_of},
+    value::{Class, Form, Retention, STEP_BYTES, Value, tree_of},
     version::{Stamp, Version},
 };
 
 const HEADER_BYTES: usize = 42;
-const OUTLINE_BYTES: usize = 19;
+const OUTLINE_BYTES: usize = 20;
 
 /// The flags of a header.
 const HAS_OLD: u8 = 1;
 const OLD_IS_FLAT: u8 = 1 << 1;
 const GROWS: u8 = 1 << 2;
+/// The next two bits of the flags have the class of the old value, and the last three the retention of the new value.
+const OLD_CLASS_SHIFT: u32 = 3;
+const NEW_RETENTION_SHIFT: u32 = 5;
 
 /// How the new value is encoded.
 const NO_VALUE: u8 = 0;
@@ -92,7 +95,7 @@ impl Decision {
         let mut bytes = self.number.to_le_bytes().to_vec();
         bytes.push(self.is_committed.into());
         let (bytes, form) = (bytes.into(), Form::Bytes);
-        Value::Flat { bytes, form }
+        Value::of_flat(bytes, form)
     }
 
     pub fn decode(value: &Value) -> Option<Self> {
@@ -135,10 +138,7 @@ impl ReplyRecord {
             &[replies.is_some().into()],
             replies.unwrap_or_default(),
         ];
-        Value::Flat {
-            bytes: parts.concat().into(),
-            form: Form::Bytes,
-        }
+        Value::of_flat(parts.concat().into(), Form::Bytes)
     }
 
     pub fn decode(value: &Value) -> Option<Self> {
@@ -160,6 +160,7 @@ pub struct Outline {
     kind: TreeKind,
     pub expires_at: Option<u64>,
     memory_bytes: u64,
+    class: Class,
 }
 
 impl Outline {
@@ -170,6 +171,7 @@ impl Outline {
             kind: (value.tree()).map_or_else(|| value.form().tree_kind(), Tree::kind),
             expires_at,
             memory_bytes: value.memory_bytes() as u64,
+            class: value.class(),
         }
     }
 
@@ -178,6 +180,7 @@ impl Outline {
         out.extend([self.is_intent.into(), self.is_flat.into(), self.kind as u8]);
         out.put_u64_le(self.expires_at.unwrap_or(0));
         out.put_u64_le(self.memory_bytes);
+        out.push(self.class as u8);
         out.into()
     }
 
@@ -188,6 +191,8 @@ impl Outline {
             kind: TreeKind::of_number(bytes.try_get_u8().ok()?.into())?,
             expires_at: take_expiry(&mut bytes)?,
             memory_bytes: bytes.try_get_u64_le().ok()?,
+            // Release 1.0.0 sends no class.
+            class: Class::of_bits(bytes.try_get_u8().unwrap_or(0)),
         })
     }
 
@@ -212,14 +217,14 @@ impl<'a> Intent<'a> {
     pub fn build(id: TransactionId, old: Option<&Content>, new: Option<&Content>) -> Value {
         let mut tree = match old {
             None => Tree::new(TreeKind::Bytes),
-            Some((Value::Flat { bytes, form }, _)) => tree_of(bytes, *form),
+            Some((Value::Flat { bytes, form, .. }, _)) => tree_of(bytes, *form),
             Some((Value::Tree(tree), _)) => tree.clone(),
         };
         let outline = old.map(|(value, expires_at)| Outline::of(value, *expires_at));
         for step in encode(id, outline, old.map(|it| &it.0), new).chunks(STEP_BYTES) {
             tree.append(INTENT_SEQUENCE, step);
         }
-        Value::Tree(tree)
+        Value::Tree(tree).with_retention(Retention::ORDINARY)
     }
 
     /// `None` if the value is no intent, or if its header is malformed.
@@ -246,11 +251,21 @@ impl<'a> Intent<'a> {
         self.flags & GROWS != 0
     }
 
+    pub const fn new_retention(&self) -> Retention {
+        Retention::of_bits(self.flags >> NEW_RETENTION_SHIFT)
+    }
+
     /// What replaces the intent after this outcome. `None` is a tombstone.
     pub fn resolved(&self, outcome: Outcome) -> Option<Content> {
         match outcome {
-            Outcome::Committed | Outcome::Lost => Some((self.new_value()?, self.new_expires_at)),
-            Outcome::Aborted => Some((self.old_value()?, self.old_expires_at)),
+            Outcome::Committed | Outcome::Lost => {
+                let value = self.new_value()?.with_class(self.new_retention().class);
+                Some((value, self.new_expires_at))
+            }
+            Outcome::Aborted => {
+                let class = Class::of_bits(self.flags >> OLD_CLASS_SHIFT);
+                Some((self.old_value()?.with_class(class), self.old_expires_at))
+            }
         }
     }
 
@@ -266,7 +281,7 @@ impl<'a> Intent<'a> {
             return Some(value);
         }
         let (bytes, form) = (value.slice(0..usize::MAX), value.form());
-        Some(Value::Flat { bytes, form })
+        Some(Value::of_flat(bytes, form))
     }
 
     fn new_value(&self) -> Option<Value> {
@@ -281,7 +296,7 @@ impl<'a> Intent<'a> {
             _ => return None,
         };
         let bytes = bytes.into();
-        Some(Value::Flat { bytes, form })
+        Some(Value::of_flat(bytes, form))
     }
 }
 
@@ -299,15 +314,18 @@ fn encode(
         (_, None) => (NO_VALUE, Bytes::new()),
         (Some(changes), _) => (CHANGES, changes.into()),
         (None, Some(Value::Tree(tree))) => (WHOLE_TREE, tree.encode().into()),
-        (None, Some(Value::Flat { bytes, form })) => match form {
+        (None, Some(Value::Flat { bytes, form, .. })) => match form {
             Form::Text => (FLAT_TEXT, bytes.clone()),
             Form::Bytes => (FLAT_BYTES, bytes.clone()),
         },
     };
     let grows = value.map(|it| it.memory_bytes() as u64) > outline.map(|it| it.memory_bytes);
-    let old_flags = outline.map_or(0, |it| HAS_OLD | (u8::from(it.is_flat) * OLD_IS_FLAT));
+    let old_flags = outline.map_or(0, |it| {
+        HAS_OLD | (u8::from(it.is_flat) * OLD_IS_FLAT) | ((it.class as u8) << OLD_CLASS_SHIFT)
+    });
+    let new_flags = value.map_or(0, |it| it.retention().bits() << NEW_RETENTION_SHIFT);
     let mut out = Vec::with_capacity(HEADER_BYTES + bytes.len());
-    out.extend([old_flags | (u8::from(grows) * GROWS), encoding]);
+    out.extend([old_flags | new_flags | (u8::from(grows) * GROWS), encoding]);
     put_version(&mut out, id.record);
     out.put_u64_le(id.number);
     out.put_u64_le(outline.and_then(|it| it.expires_at).unwrap_or(0));

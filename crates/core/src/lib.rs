@@ -22,6 +22,7 @@ pub mod proposal;
 pub mod protocol;
 pub mod quorum;
 pub mod receipts;
+pub mod retention;
 pub mod ring;
 pub mod scale;
 pub mod slot_set;

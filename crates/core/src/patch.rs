@@ -92,7 +92,7 @@ pub fn patched(base: Value, changes: &[u8]) -> Option<Value> {
     match base {
         base if changes.is_empty() => Some(base),
         Value::Tree(base) => Tree::patched(Some(base), changes).map(Value::Tree),
-        Value::Flat { bytes, form } => Tree::patched(Some(tree_of(&bytes, form)), changes)
+        Value::Flat { bytes, form, .. } => Tree::patched(Some(tree_of(&bytes, form)), changes)
             .filter(Tree::is_intent)
             .map(Value::Tree),
     }
@@ -148,10 +148,7 @@ pub fn with_delta(base: &Value, mut delta: &[u8]) -> Option<Value> {
     );
     let (head, rest) = base.flat()?.split_at_checked(prefix)?;
     let tail = &rest[rest.len().checked_sub(suffix)?..];
-    Some(Value::Flat {
-        bytes: [head, delta, tail].concat().into(),
-        form: base.form(),
-    })
+    Some(Value::of_flat([head, delta, tail].concat().into(), base.form()))
 }
 
 /// Shows only the size, because values may be personal data and must not appear in logs.

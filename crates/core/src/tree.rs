@@ -28,6 +28,7 @@ pub use self::{
     sequence::{Iter, Sequence, free_garbage, prefix_of},
     snapshot::{Snapshot, UnsharedBytes},
 };
+use crate::retention::Retention;
 
 /// The number of sequences of a tree.
 pub const SEQUENCES: usize = 3;
@@ -80,8 +81,15 @@ impl TreeKind {
 }
 
 /// A value that consists of sequences. A clone takes constant time, and later changes do not affect it.
-#[derive(Clone, PartialEq, Eq)]
-pub struct Tree(Arc<Contents>);
+#[derive(Clone, Eq)]
+pub struct Tree(Arc<Contents>, pub(crate) Retention);
+
+/// Compares only the contents.
+impl PartialEq for Tree {
+    fn eq(&self, other: &Self) -> bool {
+        self.0 == other.0
+    }
+}
 
 #[derive(Clone, PartialEq, Eq)]
 struct Contents {
@@ -114,11 +122,12 @@ pub fn changes_to_intent(kind: TreeKind, packed: &[u8]) -> Vec<u8> {
 
 impl Tree {
     pub fn new(kind: TreeKind) -> Self {
-        Self(Arc::new(Contents {
+        let contents = Contents {
             kind,
             sequences: [kind.format(), kind.format(), Format::Bytes].map(Sequence::new),
             recording: None,
-        }))
+        };
+        Self(Arc::new(contents), Retention::ORDINARY)
     }
 
     #[inline]

@@ -12,6 +12,7 @@ use crate::{
     collections,
     store::{Body, Form, Record, Value},
     tree::Tree,
+    value::Class,
     version::Version,
 };
 
@@ -495,15 +496,26 @@ impl Update {
         }
         let value = value_of(current);
         let (value, number) = match &self.change {
-            Change::Set(value) => (Some(value.clone()), None),
+            Change::Set(new) => {
+                let class = match self.condition {
+                    Condition::Always => Class::Ordinary,
+                    Condition::Absent => Class::Lock,
+                    Condition::Present | Condition::Version(_) | Condition::Value(_) => {
+                        value.map(Value::class).unwrap_or_default().renewed()
+                    }
+                };
+                (Some(new.clone().with_class(class)), None)
+            }
             Change::Delete | Change::Remove => (None, None),
             Change::Add(number) => {
                 let sum = sum(value, *number)?;
-                (Some(number_as_value(sum)), Some(sum))
+                let value = number_as_value(sum).with_class(Class::Protected);
+                (Some(value), Some(sum))
             }
             Change::Append(more) => {
                 let length = joined_length(value, more, limits.bytes_max)?;
                 let value = value.map_or_else(|| more.clone(), |value| joined(value, more, limits));
+                let value = value.with_class(Class::Protected);
                 (Some(value), i64::try_from(length).ok())
             }
             Change::Touch | Change::Keep => (value.cloned(), None),
@@ -639,10 +651,7 @@ fn number_of(value: &Value) -> Result<i64, UnchangedReason> {
 }
 
 fn number_as_value(number: i64) -> Value {
-    Value::Flat {
-        bytes: number.to_string().into(),
-        form: Form::Text,
-    }
+    Value::of_flat(number.to_string().into(), Form::Text)
 }
 
 fn check_string(value: Option<&Value>) -> Result<(), UnchangedReason> {
@@ -689,10 +698,7 @@ mod tests {
     }
 
     fn text(text: &'static str) -> Value {
-        Value::Flat {
-            bytes: Bytes::from_static(text.as_bytes()),
-            form: Form::Text,
-        }
+        Value::of_flat(Bytes::from_static(text.as_bytes()), Form::Text)
     }
 
     fn existing(value: &'static str) -> Record {

@@ -4,6 +4,7 @@ use std::{fmt, ops::Range};
 
 use bytes::Bytes;
 
+pub use crate::retention::{Class, Retention};
 use crate::tree::{Format, Sequence, Tree, TreeKind};
 
 /// A string with more bytes is always a tree, because no message carries it in one piece.
@@ -11,15 +12,23 @@ pub const FLAT_BYTES_MAX: usize = 1 << 20;
 /// A long string is added to its tree in steps of this many bytes.
 pub const STEP_BYTES: usize = 256 << 10;
 
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Eq)]
 pub enum Value {
     /// A string, or a packed collection (see `collections`).
     Flat {
         bytes: Bytes,
         /// Which arm of the request carried the bytes, so that a read can answer in the same one.
         form: Form,
+        retention: Retention,
     },
     Tree(Tree),
+}
+
+/// Compares only what clients can read, and so ignores the [`Retention`].
+impl PartialEq for Value {
+    fn eq(&self, other: &Self) -> bool {
+        self.form() == other.form() && self.flat() == other.flat() && self.tree() == other.tree()
+    }
 }
 
 /// The arm of a request that carried a value.
@@ -59,16 +68,58 @@ impl Form {
 }
 
 impl Value {
-    pub const EMPTY: Self = Self::Flat {
-        bytes: Bytes::new(),
-        form: Form::Text,
-    };
+    pub const EMPTY: Self = Self::of_flat(Bytes::new(), Form::Text);
+
+    /// A flat value, whatever its length.
+    #[inline]
+    pub const fn of_flat(bytes: Bytes, form: Form) -> Self {
+        Self::Flat {
+            bytes,
+            form,
+            retention: Retention::ORDINARY,
+        }
+    }
+
+    #[inline]
+    pub const fn retention(&self) -> Retention {
+        match self {
+            Self::Flat { retention, .. } => *retention,
+            Self::Tree(tree) => tree.1,
+        }
+    }
+
+    #[inline]
+    pub const fn retention_mut(&mut self) -> &mut Retention {
+        match self {
+            Self::Flat { retention, .. } => retention,
+            Self::Tree(tree) => &mut tree.1,
+        }
+    }
+
+    #[inline]
+    #[must_use]
+    pub const fn with_retention(mut self, retention: Retention) -> Self {
+        *self.retention_mut() = retention;
+        self
+    }
+
+    #[inline]
+    pub const fn class(&self) -> Class {
+        self.retention().class
+    }
+
+    /// The same contents with this class. The result may not use the reserve.
+    #[inline]
+    #[must_use]
+    pub const fn with_class(self, class: Class) -> Self {
+        self.with_retention(Retention::of(class))
+    }
 
     /// A string of any length.
     #[inline]
     pub fn string(bytes: Bytes, form: Form) -> Self {
         match bytes.len() {
-            ..=FLAT_BYTES_MAX => Self::Flat { bytes, form },
+            ..=FLAT_BYTES_MAX => Self::of_flat(bytes, form),
             _ => Self::Tree(tree_of(&bytes, form)),
         }
     }
@@ -156,7 +207,7 @@ impl Value {
                 changed.resize(len.max(end), 0);
                 changed[offset..end].copy_from_slice(part);
                 let bytes = changed.into();
-                return Self::Flat { bytes, form };
+                return Self::of_flat(bytes, form);
             }
             Self::Flat { bytes, .. } => tree_of(bytes, form),
             Self::Tree(tree) => tree.clone(),
@@ -205,7 +256,7 @@ pub fn size_of_tree(tree: &Tree) -> usize {
 impl fmt::Debug for Value {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Flat { bytes, form } => write!(f, "{form:?}({} bytes)", bytes.len()),
+            Self::Flat { bytes, form, .. } => write!(f, "{form:?}({} bytes)", bytes.len()),
             Self::Tree(tree) => tree.fmt(f),
         }
     }

@@ -5,6 +5,7 @@
 //! - `call`, `entry`: commands as functions that compute a reply and new values from the current values of their keys.
 //! - `command`: the parsed form of all other commands. `plain`: a faster parser for the most frequent ones.
 //! - `expiry`, `scanning`, `members`: what several families have in common.
+//! - `full_store`: which writes succeed in a store that is full and evicts nothing.
 //! - `events`: the keyspace events of commands. `documentation`: COMMAND DOCS and HELP. `unsupported`: advice for other commands.
 
 mod bits;
@@ -28,6 +29,7 @@ mod listing;
 mod lists;
 mod members;
 pub mod monitoring;
+pub mod full_store;
 mod objects;
 pub mod plain;
 mod pubsub;

@@ -25,7 +25,7 @@ use crate::{
     store::{Body, Record, Value},
     transport::{
         LinkState,
-        wire::{decode_ballot, decode_record, encode_ballot},
+        wire::{decode_ballot, decode_record, decode_retention, encode_ballot},
     },
     tree::{Chunk, Chunker, Format, Rebuild, SEQUENCES, Tree, TreeKind},
     workers::yield_to_ready_tasks,
@@ -138,6 +138,7 @@ impl Fetch {
         let start = self.call(request).await?;
         let record = start.record.clone().unwrap_or_default();
         let expires_at = Some(record.expires_at).filter(|at| *at > 0);
+        let class = decode_retention(&record).class;
         if !start.patches.is_empty() {
             let patches = start.patches.into_iter().map(|it| Patch {
                 base: it.base.map(decode_ballot).unwrap_or_default(),
@@ -150,6 +151,7 @@ impl Fetch {
                 &Chain {
                     patches,
                     expires_at,
+                    class,
                 },
             );
             return Ok((record.ok_or_else(malformed)?, false));
@@ -160,7 +162,7 @@ impl Fetch {
                 .filter(|it| it.version == version);
             return Ok((record.ok_or_else(malformed)?, false));
         }
-        let body = Body::Value(Value::Tree(self.tree(&start, held).await?));
+        let body = Body::Value(Value::Tree(self.tree(&start, held).await?).with_class(class));
         Ok((
             Record {
                 version,

@@ -27,7 +27,7 @@ use crate::{
     ring::Ring,
     slot_set::SlotSet,
     staging::StagingLimits,
-    store::{Body, Record, Value},
+    store::{Record, Value},
     sync::{Mutex, lock},
     telemetry::{HintDropReason, Metrics, RetryReason},
     version::Version,
@@ -276,20 +276,13 @@ impl PendingHints {
 /// Copies key and value. They may be slices of a larger network buffer, which the hint would otherwise keep allocated,
 /// possibly for hours.
 fn unshared(key: &Key, record: &Record) -> (Key, Record) {
-    let body = match &record.body {
-        Body::Value(Value::Flat { bytes, form }) => Body::Value(Value::Flat {
-            bytes: Bytes::copy_from_slice(bytes),
-            form: *form,
-        }),
-        Body::Value(Value::Tree(_)) | Body::Tombstone => record.body.clone(),
+    let record = match record.value() {
+        Some(Value::Flat { bytes, form, .. }) => {
+            record.with_contents(Value::of_flat(Bytes::copy_from_slice(bytes), *form))
+        }
+        Some(Value::Tree(_)) | None => record.clone(),
     };
-    (
-        Key::new(Bytes::copy_from_slice(key.bytes())),
-        Record {
-            body,
-            ..record.clone()
-        },
-    )
+    (Key::new(Bytes::copy_from_slice(key.bytes())), record)
 }
 
 #[cfg(test)]

@@ -234,8 +234,7 @@ impl Staging {
         let state = &mut *lock(&self.state);
         (state.backlog).add(
             key,
-            record.version,
-            record.expires_at,
+            record,
             patch,
             state.tick,
             self.limits.backlog_bytes_max,
@@ -286,10 +285,7 @@ impl Staging {
             return self.construct(key, record.version);
         };
         let value = patch::patched(base.value()?.clone(), &patch.changes)?;
-        Some(Record {
-            body: Body::Value(value),
-            ..*record
-        })
+        Some(record.with_contents(value))
     }
 
     /// The record that another node fetches. It stays staged while the fetch continues.
@@ -444,6 +440,6 @@ pub fn apply(held: &[Record], version: Version, chain: &Chain) -> Option<Record>
     Some(Record {
         version,
         expires_at: chain.expires_at,
-        body: Body::Value(value),
+        body: Body::Value(value.with_class(chain.class)),
     })
 }

@@ -6,6 +6,7 @@
 //! peer. All other requests between nodes are unary calls.
 //!
 //! - `link`: queue, in-flight operations and circuit breaker of one peer. No I/O.
+//! - [`flow`]: admission of large writes, confirmation of receipts, and detection of this node's pauses.
 //! - `label`: counts operations in metrics.
 //! - `streams`: the transport, with one long-lived connection per peer.
 //! - [`dial`]: the interface to the network. The simulator implements its own; `grpc` is the implementation over TCP.
@@ -23,6 +24,7 @@ mod connection_cache;
 mod deferral;
 pub mod dial;
 mod ended;
+pub mod flow;
 mod frames;
 mod grpc;
 pub mod inquiry;
@@ -36,7 +38,7 @@ mod streams;
 pub mod surveys;
 pub mod wire;
 
-use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
+use std::{collections::BTreeMap, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use shard_cache_membership::identity::NodeId;
@@ -70,6 +72,11 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// The size of the operations in the send queues of all links.
     fn queued_bytes(&self) -> usize {
         0
+    }
+
+    /// The state that the transport maintains for the coordinator.
+    fn flow_control(&self) -> Arc<flow::FlowControl> {
+        Arc::default()
     }
 
     /// Replaces the set of links. Connects to each peer in `targets` that is new, or whose address or boot id has
@@ -366,6 +373,8 @@ pub struct PageRequest {
 pub struct Page {
     /// The records, as [`records`] encodes them.
     pub records: Bytes,
+    /// See [`records::encode_classes`].
+    pub classes: Bytes,
     /// Further values of the page, which this node must fetch from the peer.
     pub references: Vec<(Key, Version)>,
     /// Flushes, ghosts, floors, marks and promises of the same slots.
@@ -408,6 +417,8 @@ pub struct HintBatch {
     pub root: u64,
     /// The records, as [`records`] encodes them.
     pub records: Bytes,
+    /// See [`records::encode_classes`].
+    pub classes: Bytes,
     /// Slots in which the peer has to copy what it lacks from other owners, because hints for them were dropped.
     pub repair: SlotSet,
 }

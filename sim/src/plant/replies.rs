@@ -71,5 +71,6 @@ fn on_the_wire(record: Record, version_only: bool) -> peer::Record {
         expires_at: record.expires_at.unwrap_or(0),
         kind: kind.into(),
         value,
+        retention: 0,
     }
 }

@@ -71,6 +71,7 @@ impl Cluster {
                 arrived: now,
                 deadline: now + SECOND / 2,
                 update_grace_millis: 0,
+                awaits_outcome: false,
                 detail: Detail::ResultOnly,
             },
             trace: None,
@@ -96,10 +97,7 @@ impl Cluster {
     }
 
     fn set(&self, index: u16, key: &str, ttl: Ttl) -> u8 {
-        let value = Value::Flat {
-            bytes: "value".into(),
-            form: Form::Text,
-        };
+        let value = Value::of_flat("value".into(), Form::Text);
         let outcome = self.ask(index, key, Command::Set { value, ttl });
         outcome.result.unwrap().stored
     }

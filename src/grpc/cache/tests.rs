@@ -37,6 +37,7 @@ fn window(deadline_seconds: u64) -> Window {
         arrived: Duration::ZERO,
         deadline: Duration::from_secs(deadline_seconds),
         update_grace_millis: 0,
+        awaits_outcome: false,
     }
 }
 
@@ -57,6 +58,7 @@ fn get_response(hit: Option<Hit>) -> pb::GetResponse {
         may_be_evicted: false,
         mark_millis: 0,
         is_near_transaction: false,
+        is_simultaneous: false,
         found: hit.is_some(),
         hit,
         version: Some(Version::new(Stamp::new(1000, 3), 42)),
@@ -257,6 +259,7 @@ fn a_response_contains_the_explanation() {
         may_be_evicted: false,
         mark_millis: 0,
         is_near_transaction: false,
+        is_simultaneous: false,
         hit: None,
         found: true,
         version: Some(Version::default()),
@@ -316,10 +319,7 @@ fn a_response_contains_the_explanation() {
 #[test]
 fn invalid_utf8_is_returned_as_bytes() {
     let bytes = Bytes::from_static(&[0xff, 0x00]);
-    let value = Value::Flat {
-        bytes: bytes.clone(),
-        form: Form::Text,
-    };
+    let value = Value::of_flat(bytes.clone(), Form::Text);
     let response = get_response(Some(Hit {
         as_of_millis: 0,
         value,

@@ -184,6 +184,7 @@ mod tests {
             arrived: Duration::ZERO,
             deadline: Duration::from_secs(1),
             update_grace_millis: 0,
+            awaits_outcome: false,
         };
         let limits = Limits {
             max_value_size: 8,
@@ -194,10 +195,7 @@ mod tests {
     }
 
     fn value(bytes: &'static str, form: Form) -> Value {
-        Value::Flat {
-            bytes: Bytes::from_static(bytes.as_bytes()),
-            form,
-        }
+        Value::of_flat(Bytes::from_static(bytes.as_bytes()), form)
     }
 
     #[test]

@@ -42,10 +42,7 @@ pub(super) fn into_value(tree: Tree, was_tree: bool) -> Value {
     if !stays_flat(&tree, was_tree) {
         return Value::Tree(tree);
     }
-    Value::Flat {
-        bytes: encode(&tree),
-        form: Form::Bytes,
-    }
+    Value::of_flat(encode(&tree), Form::Bytes)
 }
 
 pub(super) fn stays_flat(tree: &Tree, was_tree: bool) -> bool {

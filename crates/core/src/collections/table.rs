@@ -128,10 +128,7 @@ impl Table {
 
     pub(super) fn into_value(self) -> Value {
         match self.storage {
-            Storage::Packed(packed) => Value::Flat {
-                bytes: packed.into_bytes(),
-                form: Form::Bytes,
-            },
+            Storage::Packed(packed) => Value::of_flat(packed.into_bytes(), Form::Bytes),
             Storage::Tree(tree) => Value::Tree(tree),
         }
     }

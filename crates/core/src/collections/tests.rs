@@ -69,7 +69,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
 
 fn flat(bytes: impl Into<Bytes>) -> Value {
     let (bytes, form) = (bytes.into(), Form::Bytes);
-    Value::Flat { bytes, form }
+    Value::of_flat(bytes, form)
 }
 
 /// Reads a collection back from its value. If its length is even, the value is flattened first, as in old data directories. Skips empty

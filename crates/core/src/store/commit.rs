@@ -11,6 +11,7 @@ use super::{
     locked::Locked,
     prefetch::Prefetch,
     shard::{KeyState, Shard, VersionOrder},
+    tier::Tier,
     totals::Amount,
 };
 use crate::{
@@ -85,7 +86,6 @@ impl Store {
             value,
             version,
             expires_at,
-            is_updated: true,
             separate: Separate::of_value(probe.bytes, value),
         });
         Some((probe, entry))
@@ -107,7 +107,7 @@ impl Store {
             .iter()
             .filter_map(|(probe, entry)| Some(entry.as_ref()?.cost(probe)));
         let after = costs.fold(Amount::default(), |sum, cost| sum + cost);
-        let mut may_exceed = false;
+        let (mut may_exceed, mut uses_reserve) = (false, false);
         loop {
             let probes = keys.iter().map(|it| self.probe(it.key));
             let mut shards = self.lock_all(probes.clone());
@@ -125,13 +125,8 @@ impl Store {
                 }
             }
             let need = after.without(before);
-            if may_exceed
-                || self
-                    .totals
-                    .values
-                    .top_up(room, need, self.capacity())
-                    .is_none()
-            {
+            let limit = self.limit(uses_reserve);
+            if may_exceed || self.totals.values.top_up(room, need, limit).is_none() {
                 self.write_all(&mut shards, changes, &mut states, version);
                 drop(shards);
                 if may_exceed {
@@ -142,10 +137,14 @@ impl Store {
             }
             drop(shards);
             if !(need.fits(self.capacity()) && self.free_room(room, need, &changes[0].0, version)) {
-                if self.eviction() != Eviction::All {
+                let mut values = changes.iter().filter_map(|(_, entry)| entry.as_ref());
+                if self.eviction() == Eviction::All {
+                    may_exceed = true;
+                } else if !uses_reserve && values.all(|it| it.value.retention().may_use_reserve) {
+                    uses_reserve = true;
+                } else {
                     return Err(NotCommitted::OutOfMemory);
                 }
-                may_exceed = true;
             }
         }
     }
@@ -160,7 +159,8 @@ impl Store {
     ) -> bool {
         while let Some(lack) = self.totals.values.top_up(room, need, self.capacity()) {
             let first = self.shrink_next.fetch_add(1, Relaxed) % self.shards.len();
-            match self.evict_elsewhere(first, 0..self.shards.len(), lack, spared) {
+            match self.evict_elsewhere((first, 0..self.shards.len()), lack, spared, Tier::Ordinary)
+            {
                 Some(freed) => *room += freed,
                 None if self.expire(version.stamp.millis(), RECLAIM_STEP_RECORDS) > 0 => {}
                 None => return false,

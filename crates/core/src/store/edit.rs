@@ -62,7 +62,6 @@ impl Store {
             value: &value,
             version,
             expires_at,
-            is_updated: true,
             separate: None,
         };
         shard.put(&probe, &state, entry, Warmth::Hot);

@@ -4,7 +4,7 @@
 //! changes. Two removals have no item, because a restore repeats them: dropping the oldest ghost, and sweeping records
 //! below a floor or a flush.
 
-use super::{Form, MissCause, Value};
+use super::{Class, Form, MissCause, Value};
 use crate::{
     key::{Database, Slot},
     tree::Tree,
@@ -33,8 +33,7 @@ pub struct ValueItem<'a> {
     /// In hybrid milliseconds.
     pub expires_at: Option<u64>,
     pub form: Form,
-    /// Whether an atomic update has made the value.
-    pub is_updated: bool,
+    pub class: Class,
     /// Empty for a tree.
     pub bytes: &'a [u8],
 }

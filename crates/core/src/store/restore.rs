@@ -91,7 +91,7 @@ impl<'s, 'i> Restorer<'s, 'i> {
             Some(value) => self
                 .store
                 .restore_with(position, Some(item.version), |shard| {
-                    self.store.restore_value(shard, &probe, &item, &value);
+                    self.store.restore_value(shard, &probe, &item, value);
                 }),
             None => self.store.restore(
                 position,
@@ -129,11 +129,8 @@ impl Store {
         let probe = |bytes| Probe { position, bytes };
         self.restore_with(position, item.version(), |shard| match item {
             Item::Value(item) => {
-                let value = Value::Flat {
-                    bytes: Bytes::copy_from_slice(item.bytes),
-                    form: item.form,
-                };
-                self.restore_value(shard, &probe(item.key), &item, &value);
+                let value = Value::of_flat(Bytes::copy_from_slice(item.bytes), item.form);
+                self.restore_value(shard, &probe(item.key), &item, value);
             }
             Item::Tombstone(key, version) => {
                 if Some(version) > shard.floor_of(position.slot()) {
@@ -181,12 +178,12 @@ impl Store {
         while self.evict_above(shard, tolerated) {}
     }
 
-    fn restore_value(&self, shard: &mut Shard, probe: &Probe, item: &ValueItem<'_>, value: &Value) {
+    fn restore_value(&self, shard: &mut Shard, probe: &Probe, item: &ValueItem<'_>, value: Value) {
+        let value = &value.with_class(item.class);
         let entry = Entry {
             value,
             version: item.version,
             expires_at: item.expires_at,
-            is_updated: item.is_updated,
             separate: Separate::of_value(probe.bytes, value),
         };
         let state = shard.key_state(probe, entry.version, 0);
@@ -211,7 +208,8 @@ impl Store {
     /// Evicts one value of a shard if the store exceeds `limit`. Returns whether it did.
     pub(super) fn evict_above(&self, shard: &mut Shard, limit: Amount) -> bool {
         let held = self.totals.values.get();
-        if held.fits(limit) || self.change(shard, |it| it.evict(None)).is_none() {
+        let evict = |shard: &mut Shard| shard.evict(None, self.victims().tiers);
+        if held.fits(limit) || self.change(shard, evict).is_none() {
             return false;
         }
         self.totals.evicted(match held.entries > limit.entries {

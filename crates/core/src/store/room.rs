@@ -4,6 +4,9 @@
 //! accepted is stored above the limits instead. Such copies come from a handoff, a hint, a repair or the write-back of a
 //! read. Their write may have been acknowledged, so neither the value nor its replication may be lost.
 //!
+//! A value with [`may_use_reserve`](super::Retention::may_use_reserve) may exceed the limits by the *reserve*. The consumers of a
+//! full queue need it to record which jobs they have taken.
+//!
 //! An intent is rejected only if its new value needs more room and the policy is not to evict all values. A full node can
 //! thus delete keys. The value that replaces an intent is never rejected.
 
@@ -20,6 +23,8 @@ use crate::{intent::Intent, sync::lock};
 /// at `RECLAIM_STEP_RECORDS` records.
 const RECLAIM_STEPS_MAX: usize = 32;
 const RECLAIM_STEP_RECORDS: usize = 128;
+/// The reserve is the limits divided by this.
+const RESERVE_DIVISOR: usize = 16;
 
 impl Store {
     /// The eviction policy.
@@ -35,6 +40,18 @@ impl Store {
     /// Whether the policy protects values from eviction, and the values need at least seven eighths of one of their limits.
     pub fn may_lack_room(&self) -> bool {
         self.eviction() != Eviction::All && self.is_nearly_full()
+    }
+
+    /// What values may count after a write that can evict nothing.
+    pub(super) fn limit(&self, uses_reserve: bool) -> Amount {
+        if !uses_reserve {
+            return self.capacity();
+        }
+        let with_reserve = |limit: usize| limit.saturating_add(limit.div_ceil(RESERVE_DIVISOR));
+        Amount {
+            entries: with_reserve(self.limits.capacity_entries),
+            bytes: with_reserve(self.limits.memory_bytes),
+        }
     }
 
     fn is_nearly_full(&self) -> bool {
@@ -84,7 +101,9 @@ impl Store {
             | Source::Replacement { .. } => false,
         };
         let is_admitted = |it: Intent<'_>| !it.grows() || self.eviction() == Eviction::All;
-        let may_exceed = is_copy || Intent::of(entry.value).is_some_and(is_admitted);
+        let intent = Intent::of(entry.value);
+        let retention = (intent.as_ref()).map_or(entry.value.retention(), Intent::new_retention);
+        let may_exceed = is_copy || intent.is_some_and(is_admitted);
         let after = entry.cost(probe);
         let totals = &self.totals.values;
         for _ in 0..RECLAIM_STEPS_MAX {
@@ -97,7 +116,7 @@ impl Store {
                 return answer;
             }
             let need = after.without(state.held);
-            let lack = totals.top_up(&mut room, need, self.capacity());
+            let lack = totals.top_up(&mut room, need, self.limit(retention.may_use_reserve));
             if lack.is_none() || may_exceed || state.has_intent() {
                 room += state.held;
                 totals.add(after.without(room));

@@ -28,7 +28,7 @@ impl Snapshot {
     pub fn of(tree: &Tree) -> Arc<Self> {
         let snapshot = Arc::new(Self {
             // With its own contents, the snapshot has one reference to each root, however often its tree is cloned.
-            tree: Tree(Arc::new(Contents::clone(&tree.0))),
+            tree: Tree(Arc::new(Contents::clone(&tree.0)), tree.1),
             first_seen: OnceLock::new(),
             is_cancelled: AtomicBool::new(false),
         });

@@ -140,11 +140,11 @@ fn call_of(
     convert: fn(Reply) -> Reply,
 ) -> Result<Call, Fault> {
     let inner = parse_call(name, arguments)?;
-    let keys = inner.keys().to_vec();
+    let (keys, allows_oom) = (inner.keys().to_vec(), inner.allows_oom);
     let mut call = Call::on_keys(command, keys, move |entries| {
         Ok(convert(inner.apply(entries)))
     });
-    call.is_write = true;
+    (call.is_write, call.allows_oom) = (true, allows_oom);
     Ok(call)
 }
 
@@ -159,7 +159,7 @@ fn parse_call(name: &'static str, arguments: &[Bytes]) -> Result<Call, Fault> {
     let ParsedCommand::Call(mut call) = (row.parse)(&Arguments::of_parts(&parts))? else {
         return Err(Fault::Syntax);
     };
-    call.is_write = row.is_write;
+    (call.is_write, call.allows_oom) = (row.is_write, row.allows_oom);
     Ok(call)
 }
 

@@ -10,7 +10,7 @@ use crate::{
         flatten, has_expiring_fields, kind_of,
     },
     event::Event,
-    store::{Form, Value},
+    store::{Class, Form, Value},
     update::{Input, NewValue, ValueLimits},
     wire::{
         fault::{Fault, ValueLimit},
@@ -68,6 +68,10 @@ impl Context {
 
 /// A command on one element of a tree copies about this many bytes.
 const TREE_ACCESS_BYTES: usize = 4096;
+
+/// A change of a stream that adds no entry may exceed the limit on values by that limit divided by this. Otherwise the consumers
+/// of a full stream could not record which entries they have read.
+const STREAM_RESERVE_DIVISOR: usize = 16;
 
 /// How long a value lives.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,6 +145,8 @@ pub struct Entry {
     context: Context,
     /// Number of changes since the value was read.
     changes: u32,
+    /// How many of these changes may use the reserve of a full store.
+    allowed_changes: u32,
     /// The keyspace events of these changes, if [`Caller::has_events`].
     pub events: Vec<Event>,
 }
@@ -158,6 +164,7 @@ impl Entry {
             },
             context,
             changes: 0,
+            allowed_changes: 0,
             events: Vec::new(),
         }
     }
@@ -202,6 +209,28 @@ impl Entry {
     /// A number that differs after each change.
     pub const fn changes(&self) -> u32 {
         self.changes
+    }
+
+    /// Number of changes that may not use the reserve of a full store.
+    pub(super) const fn denied_changes(&self) -> u32 {
+        self.changes.saturating_sub(self.allowed_changes)
+    }
+
+    /// Allows all changes to use the reserve that were made since [`Self::denied_changes`] returned `denied`.
+    pub(super) const fn allow_changes_after(&mut self, denied: u32) {
+        self.allowed_changes = self.changes.saturating_sub(denied);
+    }
+
+    /// The class of the value. It is ordinary if there is none.
+    pub(crate) fn class(&self) -> Class {
+        self.raw().map(Value::class).unwrap_or_default()
+    }
+
+    /// Sets the class of a value that the running command has stored.
+    pub(crate) const fn set_class(&mut self, class: Class) {
+        if let Some(content) = &mut self.content {
+            content.value.retention_mut().class = class;
+        }
     }
 
     const fn note_change(&mut self) {
@@ -309,14 +338,14 @@ impl Entry {
         }
     }
 
-    /// Replaces the value with a string. The expiry stays the same.
+    /// Replaces the value with a protected string. The expiry stays the same.
     ///
     /// # Errors
     /// [`Fault::TooLarge`] if the value exceeds its size limit. The `put_` methods for collections
     /// return [`Fault::LargeCollection`] in that case.
     pub(crate) fn put_string(&mut self, value: Bytes) -> Result<(), Fault> {
         self.check_size(value.len())?;
-        self.put(value_of(value));
+        self.put(value_of(value).with_class(Class::Protected));
         Ok(())
     }
 
@@ -335,10 +364,12 @@ impl Entry {
                 Value::Flat {
                     bytes,
                     form: Form::Bytes,
+                    ..
                 } => value_of(bytes),
                 value => value,
             },
         );
+        self.set_class(Class::Protected);
         Ok(())
     }
 
@@ -382,10 +413,21 @@ impl Entry {
         if let Some(size) = collection.largest_change().filter(|it| *it > max) {
             return Err(Fault::LargeElement { size, max });
         }
-        let (value, limit) = (collection.into_value(), self.context.limit());
-        (self.check_size(value.size())).map_err(|_| Fault::LargeCollection(limit))?;
-        self.put(value);
+        let (len, limit) = (collection.len(), self.context.limit());
+        let value = collection.into_value();
+        if self.check_size(value.size()).is_err() && !self.fits_stream_reserve(len, value.size()) {
+            return Err(Fault::LargeCollection(limit));
+        }
+        self.put(value.with_class(self.class()));
         Ok(())
+    }
+
+    /// Whether the key has a stream that may grow to this size if it then has `len` entries.
+    #[cold]
+    fn fits_stream_reserve(&self, len: usize, size: usize) -> bool {
+        let limit = self.context.limit().bytes();
+        size <= limit + limit / STREAM_RESERVE_DIVISOR
+            && matches!(self.stream(), Ok(Some(stream)) if len <= stream.len())
     }
 
     fn put(&mut self, value: Value) {
@@ -540,12 +582,16 @@ impl Entry {
 
     /// The value and the expiry of its record.
     pub fn into_stored(self) -> NewValue {
-        let content = match self.content {
+        let may_use_reserve = self.denied_changes() == 0;
+        let mut content = match self.content {
             Some(content) if has_expiring_fields(&content.value) => {
                 Some(content.with_record_expiry())
             }
             content => content,
         };
+        if let Some(content) = &mut content {
+            content.value.retention_mut().may_use_reserve = may_use_reserve;
+        }
         NewValue {
             expires_at: content.as_ref().and_then(|it| it.expires_at),
             value: content.map(|it| it.value),

@@ -1,6 +1,6 @@
 //! Rows of the table of commands.
 
-use super::command::ParsedCommand;
+use super::{command::ParsedCommand, full_store::allows_oom};
 use crate::wire::{fault::Fault, parser::Arguments};
 
 /// Commands that share a row of the table in `docs/redis.md`.
@@ -19,6 +19,8 @@ pub struct Row {
     /// count from the end. All three are 0 if the command has no keys at fixed positions.
     pub keys: (i8, i8, i8),
     pub is_write: bool,
+    /// Whether the command writes, and lacks the flag `denyoom` in Redis.
+    pub allows_oom: bool,
     /// See [`read_one`].
     pub reads_one: bool,
     /// The supported options or subcommands, for the table in `docs/redis.md`. In upper case, separated by spaces.
@@ -39,6 +41,7 @@ pub const fn read(name: &'static str, arity: i8, parse: fn(&Arguments) -> ParseR
         arity,
         keys: ONE,
         is_write: false,
+        allows_oom: false,
         reads_one: false,
         options: "",
         parse,
@@ -58,6 +61,7 @@ pub const fn read_one(name: &'static str, arity: i8, parse: fn(&Arguments) -> Pa
 pub const fn write(name: &'static str, arity: i8, parse: fn(&Arguments) -> ParseResult) -> Row {
     Row {
         is_write: true,
+        allows_oom: allows_oom(name),
         ..read(name, arity, parse)
     }
 }

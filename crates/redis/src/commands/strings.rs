@@ -37,7 +37,7 @@ pub(crate) const GROUPS: &[Group] = &[
                 on_key(command, move |entry| {
                     let is_absent = !entry.exists();
                     if is_absent {
-                        entry.put_string(value.clone())?;
+                        When::Absent.store(entry, &value)?;
                     }
                     Ok(Reply::flag(is_absent))
                 })
@@ -52,7 +52,7 @@ pub(crate) const GROUPS: &[Group] = &[
                 let value = command.bytes(2);
                 on_key(command, move |entry| {
                     let previous = get(entry)?;
-                    entry.put_string(value.clone())?;
+                    When::Always.store(entry, &value)?;
                     entry.set_life(Life::Forever);
                     Ok(previous)
                 })
@@ -281,7 +281,7 @@ fn set_many(command: &Arguments, name: &'static str, when: When) -> ParseResult 
             return Ok(Reply::flag(false));
         }
         for (key, value) in values.iter().enumerate() {
-            entries[key].put_string(value.clone())?;
+            when.store(&mut entries[key], value)?;
             entries[key].set_life(Life::Forever);
         }
         Ok(match when {

@@ -146,6 +146,7 @@ pub fn parse_with_id(command: &Arguments, id: &mut CommandId) -> ParseResult {
         (row.parse)(command).or_else(|fault| documentation::help(row, command, fault))?;
     if let ParsedCommand::Call(call) = &mut parsed {
         call.is_write = row.is_write;
+        call.allows_oom = row.allows_oom && !super::full_store::is_denied_subcommand(command);
         call.reads_one = row.reads_one;
     }
     Ok(parsed)

@@ -156,6 +156,11 @@ pub fn is_read_only(text: &[u8]) -> bool {
     shebang::parse(text).is_ok_and(|parsed| parsed.is_read_only)
 }
 
+/// Whether the first line of a script has the flag `allow-oom`.
+pub fn allows_oom(text: &[u8]) -> bool {
+    shebang::parse(text).is_ok_and(|parsed| parsed.allows_oom)
+}
+
 /// Runs a script. Returns its result and the host. If the host panics, the panic reaches the caller.
 pub fn run<H: Host>(
     script: &Script,

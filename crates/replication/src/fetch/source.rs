@@ -7,7 +7,7 @@ use shard_cache_proto::peer::{self, fetch_request::Part};
 use crate::{
     key::Key,
     staging::Staging,
-    store::Record,
+    store::{Class, Record},
     transport::wire::{decode_ballot, encode_ballot, encode_record, encode_version},
     tree::{Chunk, Chunker, INTENT_SEQUENCE, Sequence},
 };
@@ -25,9 +25,10 @@ pub fn serve(staging: &Staging, request: &peer::FetchRequest) -> peer::FetchResp
 fn respond(staging: &Staging, request: &peer::FetchRequest) -> Option<peer::FetchResponse> {
     let value = request.value.as_ref()?;
     let (key, version) = (Key::new(value.key.clone()), decode_ballot(value.version?));
-    let described = |expires_at: Option<u64>| peer::FetchResponse {
+    let described = |expires_at: Option<u64>, class: Class| peer::FetchResponse {
         record: Some(peer::Record {
             expires_at: expires_at.unwrap_or(0),
+            retention: class as u32,
             ..encode_version(version)
         }),
         ..Default::default()
@@ -50,11 +51,12 @@ fn respond(staging: &Staging, request: &peer::FetchRequest) -> Option<peer::Fetc
             });
         return Some(peer::FetchResponse {
             patches: patches.collect(),
-            ..described(chain.expires_at)
+            ..described(chain.expires_at, chain.class)
         });
     }
     let record = staging.snapshot(&key, version)?;
-    let (response, page_bytes) = (described(record.expires_at), staging.limits.page_bytes);
+    let response = described(record.expires_at, record.retention().class);
+    let page_bytes = staging.limits.page_bytes;
     let sequence = || {
         record
             .value()?

@@ -352,6 +352,7 @@ impl HintDelivery {
         let delivery = HintBatch {
             root,
             records: records::encode(batch),
+            classes: records::encode_classes(batch),
             repair,
         };
         let refused = self.context.transport.deliver(target, delivery).await?;

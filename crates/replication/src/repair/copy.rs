@@ -25,8 +25,8 @@ use crate::{
 /// How many keys are settled at the same time.
 const SETTLED_KEYS_MAX: usize = 128;
 
-/// Settles a key if all its owners answer. Returns whether it succeeded.
-pub type Settle = Arc<dyn Fn(Key) -> BoxFuture<bool> + Send + Sync>;
+/// Settles a key if all its owners answer. The flag is set if the store protects the key's value. Returns whether it succeeded.
+pub type Settle = Arc<dyn Fn(Key, bool) -> BoxFuture<bool> + Send + Sync>;
 
 pub struct Copier {
     context: NodeContext,
@@ -114,7 +114,7 @@ impl Copier {
             refused.extend(ahead.iter().map(|it| snapshot.slot(&it.key)));
             refused.extend(page.merged.promised_slots.iter());
             let unsettled = self.settle_all(&page.merged.below_mark).await;
-            refused.extend(unsettled.iter().map(|key| snapshot.slot(key)));
+            refused.extend(unsettled.iter().map(|(key, _)| snapshot.slot(key)));
             if !page.pause.is_zero() {
                 clock.sleep(page.pause).await;
             }
@@ -126,12 +126,13 @@ impl Copier {
     }
 
     /// Settles keys until one fails. Returns the keys that may still differ.
-    async fn settle_all<'a>(&self, keys: &'a [Key]) -> &'a [Key] {
+    async fn settle_all<'a>(&self, keys: &'a [(Key, bool)]) -> &'a [(Key, bool)] {
         let Some(settle) = &self.settle else {
             return &[];
         };
         for (number, some) in keys.chunks(SETTLED_KEYS_MAX).enumerate() {
-            let results = join_all(some.iter().map(|key| settle(key.clone()))).await;
+            let settling = some.iter().map(|(key, is_protected)| settle(key.clone(), *is_protected));
+            let results = join_all(settling).await;
             let settled = results.iter().filter(|it| **it).count();
             self.context.metrics.repair_settled.inc_by(settled as u64);
             if settled < some.len() {

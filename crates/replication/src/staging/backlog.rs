@@ -4,7 +4,12 @@ use std::collections::{HashMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::{key::Key, patch::Patch, version::Version};
+use crate::{
+    key::Key,
+    patch::Patch,
+    store::{Class, Record},
+    version::Version,
+};
 
 /// What a patch counts beyond its changes, in bytes.
 const PATCH_OVERHEAD_BYTES: usize = 192;
@@ -18,12 +23,14 @@ pub struct Chain {
     pub patches: Vec<Patch>,
     /// The expiry of the last version.
     pub expires_at: Option<u64>,
+    /// The class of the last version.
+    pub class: Class,
 }
 
 #[derive(Default)]
 pub(super) struct Backlog {
-    /// Each patch with the expiry of its result.
-    patches: HashMap<Id, (Patch, Option<u64>)>,
+    /// Each patch with the expiry and the class of its result.
+    patches: HashMap<Id, (Patch, (Option<u64>, Class))>,
     /// The oldest patch first, each with the tick at which it was added.
     order: VecDeque<(Id, u64)>,
     pub(super) bytes: usize,
@@ -34,21 +41,20 @@ impl Backlog {
     pub(super) fn add(
         &mut self,
         key: &Key,
-        version: Version,
-        expires_at: Option<u64>,
+        result: &Record,
         patch: &Patch,
         tick: u64,
         bytes_max: usize,
     ) {
-        let id = (key.hash(), version);
-        if patch.base >= version || self.patches.contains_key(&id) {
+        let id = (key.hash(), result.version);
+        if patch.base >= result.version || self.patches.contains_key(&id) {
             return;
         }
         // The changes may be a slice of a large network buffer.
         let (base, changes) = (patch.base, Bytes::copy_from_slice(&patch.changes));
         self.bytes += changes.len() + PATCH_OVERHEAD_BYTES;
-        self.patches
-            .insert(id, (Patch { base, changes }, expires_at));
+        let outline = (result.expires_at, result.retention().class);
+        self.patches.insert(id, (Patch { base, changes }, outline));
         self.order.push_back((id, tick));
         self.shrink_to(bytes_max);
     }
@@ -83,7 +89,7 @@ impl Backlog {
         mut version: Version,
         bases: &[Version],
     ) -> Option<Chain> {
-        let (_, expires_at) = *self.patches.get(&(key.hash(), version))?;
+        let (_, (expires_at, class)) = *self.patches.get(&(key.hash(), version))?;
         let (mut patches, oldest) = (Vec::new(), bases.iter().min()?);
         while version > *oldest {
             let (patch, _) = self.patches.get(&(key.hash(), version))?;
@@ -94,6 +100,7 @@ impl Backlog {
                 return Some(Chain {
                     patches,
                     expires_at,
+                    class,
                 });
             }
         }

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     key::Key,
-    store::{Body, Form, Record, Value},
+    store::{Body, Class, Form, Retention, Record, Value},
     tree::Tree,
     version::{Stamp, Version},
 };
@@ -71,6 +71,26 @@ pub fn decode(bytes: &[u8]) -> Result<Vec<(Key, Record)>, NotRecords> {
     })
 }
 
+/// Encodes the classes of records, which travel in a field of their own. Omits the ordinary ones at the end.
+#[must_use]
+pub fn encode_classes(records: &[(Key, Record)]) -> Bytes {
+    let classes = records.iter().map(|(_, it)| it.retention().class as u8);
+    let last = classes.clone().rposition(|it| it != 0);
+    Vec::from_iter(classes.take(last.map_or(0, |it| it + 1))).into()
+}
+
+/// Like [`decode`], with the result of [`encode_classes`].
+///
+/// # Errors
+/// Those of [`decode`].
+pub fn decode_with_classes(bytes: &[u8], classes: &[u8]) -> Result<Vec<(Key, Record)>, NotRecords> {
+    let mut records = decode(bytes)?;
+    for ((_, record), class) in records.iter_mut().zip(classes) {
+        record.set_retention(Retention::of(Class::of_bits(*class)));
+    }
+    Ok(records)
+}
+
 fn to_wire(key: &Key, record: &Record) -> WireRecord {
     WireRecord {
         key: key.bytes().clone(),
@@ -80,7 +100,7 @@ fn to_wire(key: &Key, record: &Record) -> WireRecord {
         body: match &record.body {
             Body::Tombstone => WireBody::Tombstone,
             Body::Value(Value::Tree(tree)) => WireBody::Tree(tree.encode().into()),
-            Body::Value(Value::Flat { bytes, form }) => match form {
+            Body::Value(Value::Flat { bytes, form, .. }) => match form {
                 Form::Text => WireBody::Text(bytes.clone()),
                 Form::Bytes => WireBody::Bytes(bytes.clone()),
             },
@@ -89,7 +109,7 @@ fn to_wire(key: &Key, record: &Record) -> WireRecord {
 }
 
 fn from_wire(wire: WireRecord) -> Option<(Key, Record)> {
-    let value = |bytes, form| Body::Value(Value::Flat { bytes, form });
+    let value = |bytes, form| Body::Value(Value::of_flat(bytes, form));
     let record = Record {
         version: Version::new(Stamp::from_raw(wire.stamp), wire.writer),
         expires_at: wire.expires_at,

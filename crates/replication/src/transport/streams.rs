@@ -35,6 +35,7 @@ use crate::{
     clock_skew::{PeerClocks, Sample},
     key::Slot,
     operation::{Kind, Operation, OperationReply, OwnUpdate, Substitute},
+    receipts::Retention,
     replica::Replica,
     ring::{
         RingMember,
@@ -50,6 +51,7 @@ use crate::{
         PeerHealth, PeerTransport, PushPull, SlotComparison,
         deferral::Deferral,
         dial::{Connection, Dialer, LinkConnection},
+        flow::{Confirmations, FlowControl},
         label::Label,
         link::{Link, LinkSettings},
         peer_link::{Outgoing, PeerLink, PeerTarget},
@@ -104,6 +106,10 @@ pub struct StreamTransport {
 pub struct TransportParts {
     /// The node's current boot id.
     pub boot: Arc<AtomicU64>,
+    /// The node's current process id.
+    pub process: Arc<AtomicU64>,
+    /// Decides how long the node's store keeps receipts.
+    pub retention: Arc<Retention>,
     pub clock: Arc<dyn Clock>,
     /// Runs the tasks of links.
     pub workers: Arc<dyn Workers>,
@@ -127,6 +133,7 @@ pub struct TransportParts {
 struct Shared {
     config: StreamTransportConfig,
     node: TransportParts,
+    flow: Arc<FlowControl>,
     /// Metrics of operations for the node itself.
     own_requests: Arc<PeerRequests>,
     /// Limits warnings about invalid answers. Each invalid answer closes the link, which then reconnects.
@@ -145,6 +152,13 @@ impl StreamTransport {
         Self {
             shared: Arc::new(Shared {
                 own_requests: transport_parts.metrics.peers.of(config.own),
+                flow: Arc::new(FlowControl {
+                    confirmations: Confirmations::new(
+                        Arc::clone(&transport_parts.retention),
+                        Arc::clone(&transport_parts.process),
+                    ),
+                    ..FlowControl::default()
+                }),
                 config,
                 node: transport_parts,
                 warnings: LogLimiter::default(),
@@ -207,6 +221,10 @@ impl StreamTransport {
 impl PeerTransport for StreamTransport {
     fn queued_bytes(&self) -> usize {
         self.peers.iter().map(|it| it.link.queued_bytes()).sum()
+    }
+
+    fn flow_control(&self) -> Arc<FlowControl> {
+        Arc::clone(&self.shared.flow)
     }
 
     fn retarget(&self, targets: &BTreeMap<NodeId, PeerTarget>) {
@@ -453,6 +471,7 @@ impl PeerTransport for StreamTransport {
                 remnants: wire::decode_remnants(&response),
                 references: wire::decode_references(&response.references),
                 records: response.records,
+                classes: response.classes,
                 next_cursor: response.next_cursor,
             })
         })
@@ -556,6 +575,7 @@ impl PeerTransport for StreamTransport {
             clock: shared.hybrid_now(),
             root: delivery.root,
             records: delivery.records,
+            classes: delivery.classes,
             repair: Bytes::from(delivery.repair.to_bytes()),
         };
         self.call(peer, request, Connection::deliver, |response| {
@@ -738,6 +758,8 @@ impl Shared {
             staging: Arc::clone(node.replica.staging()),
             own: self.config.own,
             sender: node.boot.load(Ordering::Acquire),
+            flow: Arc::clone(&self.flow),
+            confirmed_millis: AtomicU64::new(0),
         }
     }
 

@@ -8,7 +8,9 @@ mod references;
 mod remnants;
 mod updates;
 
-pub use operations::{ReceivedBatch, decode_batch, put_accepts_trees, put_operation, read_batch};
+pub use operations::{
+    ReceivedBatch, decode_batch, put_accepts_trees, put_confirmation, put_operation, read_batch,
+};
 pub use references::{decode_references, encode_references, sendable_reply};
 pub(super) use remnants::{decode_counts, decode_database, encode_counts};
 pub use remnants::{decode_flushed, decode_remnants, encode_flushed, encode_remnants};
@@ -325,9 +327,10 @@ pub(super) fn decode_configuration(configuration: peer::Configuration) -> SlotCo
 }
 
 pub fn encode_record(record: Record) -> peer::Record {
+    let retention = record.retention().bits().into();
     let (kind, value) = match record.body {
         Body::Tombstone => (peer::record::Kind::Tombstone, Bytes::new()),
-        Body::Value(Value::Flat { bytes, form }) => match form {
+        Body::Value(Value::Flat { bytes, form, .. }) => match form {
             Form::Text => (peer::record::Kind::Text, bytes),
             Form::Bytes => (peer::record::Kind::Bytes, bytes),
         },
@@ -339,10 +342,12 @@ pub fn encode_record(record: Record) -> peer::Record {
         expires_at: record.expires_at.unwrap_or(0),
         kind: kind.into(),
         value,
+        retention,
     }
 }
 
 pub fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
+    let retention = decode_retention(&record);
     let (version, kind, bytes) = (decode_version(&record), record.kind(), record.value);
     let value = match kind {
         peer::record::Kind::Tombstone => {
@@ -352,14 +357,8 @@ pub fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
                 body: Body::Tombstone,
             });
         }
-        peer::record::Kind::Text => Value::Flat {
-            bytes,
-            form: Form::Text,
-        },
-        peer::record::Kind::Bytes => Value::Flat {
-            bytes,
-            form: Form::Bytes,
-        },
+        peer::record::Kind::Text => Value::of_flat(bytes, Form::Text),
+        peer::record::Kind::Bytes => Value::of_flat(bytes, Form::Bytes),
         peer::record::Kind::Tree => {
             Value::Tree(Tree::patched(None, &bytes).ok_or(Malformed::Tree)?)
         }
@@ -372,8 +371,12 @@ pub fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
     Ok(Record {
         version,
         expires_at: Some(record.expires_at).filter(|at| *at > 0),
-        body: Body::Value(value),
+        body: Body::Value(value.with_retention(retention)),
     })
+}
+
+pub(crate) const fn decode_retention(record: &peer::Record) -> crate::store::Retention {
+    crate::store::Retention::of_bits(record.retention as u8)
 }
 
 pub const fn encode_ballot(version: Version) -> peer::Ballot {

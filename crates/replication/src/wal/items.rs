@@ -6,7 +6,7 @@ use bytes::BufMut as _;
 use super::fields::{Fields, put_bytes, put_version};
 use crate::{
     key::{Database, Slot},
-    store::{Bound, Form, GhostItem, Item, MissCause, ValueItem},
+    store::{Bound, Class, Form, GhostItem, Item, MissCause, ValueItem},
     version::Version,
 };
 
@@ -36,8 +36,10 @@ const CUTOFF: u8 = 129;
 
 /// The flags of a value.
 const TEXT: u8 = 1;
-const UPDATED: u8 = 1 << 1;
+/// The class is not ordinary. Release 1.0.0 sets this flag for all results of atomic updates.
+const PROTECTED: u8 = 1 << 1;
 const EXPIRES: u8 = 1 << 2;
+const LOCK: u8 = 1 << 3;
 /// Bounds and causes, by their numbers in the format.
 const BOUNDS: [Bound; 3] = [Bound::Floor, Bound::Mark, Bound::Promised];
 const CAUSES: [MissCause; 4] = [
@@ -106,7 +108,8 @@ fn put_value(out: &mut Vec<u8>, value: &ValueItem<'_>) {
     let flag = |is_set: bool, flag: u8| u8::from(is_set) * flag;
     out.push(
         flag(value.form == Form::Text, TEXT)
-            | flag(value.is_updated, UPDATED)
+            | flag(value.class != Class::Ordinary, PROTECTED)
+            | flag(value.class == Class::Lock, LOCK)
             | flag(value.expires_at.is_some(), EXPIRES),
     );
     put_version(out, value.version);
@@ -271,7 +274,11 @@ fn value(mut body: Fields<'_>) -> Option<ValueItem<'_>> {
         version,
         expires_at: (flags & EXPIRES != 0).then_some(expiry),
         form: [Form::Bytes, Form::Text][usize::from(flags & TEXT != 0)],
-        is_updated: flags & UPDATED != 0,
+        class: match (flags & PROTECTED, flags & LOCK) {
+            (0, _) => Class::Ordinary,
+            (_, 0) => Class::Protected,
+            _ => Class::Lock,
+        },
         key: body.bytes()?,
         bytes: body.0,
     })

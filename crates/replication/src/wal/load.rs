@@ -174,7 +174,7 @@ impl Latest {
                         byte_patch::patched(base?.flat()?, item.bytes)?.into(),
                         item.form,
                     );
-                    Some(Value::Flat { bytes, form })
+                    Some(Value::of_flat(bytes, form))
                 };
                 if let Some(restorer) = restorer {
                     restorer.push_computed(item, Some(base), patched);

@@ -169,7 +169,7 @@ fn value(number: u64, bytes: Vec<u8>) -> Record {
     Record {
         version: version(number),
         expires_at: None,
-        body: Body::Value(Value::Flat { bytes, form }),
+        body: Body::Value(Value::of_flat(bytes, form)),
     }
 }
 

@@ -76,10 +76,7 @@ fn version(millis: u64) -> Version {
 /// A value that contains the time of its version.
 fn value(millis: u64) -> Record {
     let bytes = Bytes::copy_from_slice(&millis.to_le_bytes());
-    let body = Body::Value(Value::Flat {
-        bytes,
-        form: Form::Bytes,
-    });
+    let body = Body::Value(Value::of_flat(bytes, Form::Bytes));
     Record {
         version: version(millis),
         expires_at: None,

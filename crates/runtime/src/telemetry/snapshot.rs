@@ -53,8 +53,11 @@ figures! {
         pub evictions_capacity: u64,
         /// Entries evicted because of the memory limit.
         pub evictions_memory: u64,
-        /// Evicted entries that an atomic update had written, such as locks. Also counted in evictions_total.
-        pub evictions_of_updated: u64 => counter,
+        /// Evicted entries that were not ordinary, by their kind.
+        pub protected_evictions: Vec<(&'static str, u64)>,
+        /// Memory that locks and other protected entries use on this node, without those that server.cache.eviction never
+        /// evicts. Above half of the limit, the node evicts them too.
+        pub memory_protected_bytes: u64 => gauge,
         /// Entries that this node removed because their time to live had passed.
         pub expired: u64 => counter,
         /// Floors that this node adopted from an old data directory, or from a peer that has loaded one. All

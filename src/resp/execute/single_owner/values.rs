@@ -16,6 +16,7 @@ use crate::{
             reply::{Protocol, Reply, write_bytes, write_length},
         },
     },
+    store::Class,
 };
 
 /// Maximum number of keys of a command. It locks their shards together.
@@ -62,7 +63,7 @@ pub(super) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<
     let mut sum = 0;
     owner.rewrite(key, |present| {
         sum = integer(present).ok()?.checked_add(increment)?;
-        Some(value_of(integer_text(sum)))
+        Some(value_of(integer_text(sum)).with_class(Class::Protected))
     })?;
     Some(sum)
 }

@@ -185,10 +185,7 @@ impl Hash {
         index::remove_all(&mut tree, &[]);
         tree.set_kind(TreeKind::Hash);
         match encoded::stays_flat(&tree, self.was_tree) {
-            true => Value::Flat {
-                bytes: pack(&tree),
-                form: Form::Bytes,
-            },
+            true => Value::of_flat(pack(&tree), Form::Bytes),
             false => Value::Tree(tree),
         }
     }

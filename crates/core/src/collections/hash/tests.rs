@@ -27,7 +27,7 @@ proptest! {
             }
             value = hash.into_value();
             model.retain(|_, at| at.is_none_or(|at| at > now));
-            let flat = Value::Flat { bytes: flatten(value.clone()), form: value.form() };
+            let flat = Value::of_flat(flatten(value.clone()), value.form());
             for value in [&value, &flat] {
                 let hash = Hash::read(value).unwrap().at(now);
                 let found = BTreeMap::from_iter(hash.iter().map(|(name, _)| (name[0], hash.expiry_of(&name))));

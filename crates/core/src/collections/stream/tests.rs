@@ -77,10 +77,7 @@ fn a_large_stream_is_a_tree_and_survives_an_owner_without_trees() {
     (1..100).for_each(|number| stream.add(id(number), &["name", "value"]));
     let value = stream.into_value();
     assert!(value.tree().is_some());
-    let flat = Value::Flat {
-        bytes: flatten(value.clone()),
-        form: Form::Bytes,
-    };
+    let flat = Value::of_flat(flatten(value.clone()), Form::Bytes);
     assert_eq!(kind_of(&flat), Some(Kind::Stream));
     assert_eq!(Stream::read(&flat).unwrap().into_value(), value);
 }

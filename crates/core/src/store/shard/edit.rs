@@ -2,7 +2,7 @@
 
 use super::{
     Amount, KeyState, Probe, Revision, Shard, VersionOrder,
-    head::{Head, INTENT, SEPARATE, UPDATED},
+    head::{Head, INTENT, SEPARATE},
     records::Stored,
 };
 use crate::{
@@ -77,12 +77,7 @@ impl Shard {
             self.pages.replace_tree(location, Some(tree));
         }
         if let Some(changes) = changes {
-            let flags = head.flags | UPDATED;
-            stored.head = Head {
-                version,
-                flags,
-                ..head
-            };
+            stored.head = Head { version, ..head };
             self.pages.set_head(location, stored.head);
             if let Some(wal) = &self.wal {
                 let item = ValueItem {
@@ -90,7 +85,7 @@ impl Shard {
                     version,
                     expires_at: head.expires_at(),
                     form: head.form(),
-                    is_updated: true,
+                    class: head.class(),
                     bytes: &changes,
                 };
                 wal.append_changes(item, head.version);

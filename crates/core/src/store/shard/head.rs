@@ -9,7 +9,7 @@
 //! | 2 | length of the value | 0 | number of evictions before it, divided by 64 |
 
 use crate::{
-    value::Form,
+    value::{Class, Form},
     version::{Stamp, Version},
 };
 
@@ -24,8 +24,8 @@ pub(super) const GHOST: u16 = 1 << 1;
 /// The record was removed, and only takes up space.
 pub(super) const DEAD: u16 = 1 << 2;
 pub(super) const TEXT: u16 = 1 << 3;
-/// An atomic update has made the value.
-pub(super) const UPDATED: u16 = 1 << 4;
+/// The value's class is not [`Class::Ordinary`].
+const CLASSED: u16 = 1 << 4;
 /// Key and value are stored outside the pages. The record has no key, and their number as its value.
 pub(super) const SEPARATE: u16 = 1 << 5;
 /// The ghost's value was removed on this node.
@@ -40,14 +40,27 @@ pub(super) const WAS_MAIN: u16 = 1 << 8;
 pub(super) const WAS_KEPT: u16 = WAS_MAIN;
 /// The value is a decision record.
 pub(super) const DECISION: u16 = 1 << 9;
-/// The value is a hash with fields that expire.
+/// Without `CLASSED`: the value is a hash with fields that expire.
 pub(super) const EXPIRING_FIELDS: u16 = 1 << 10;
+/// With `CLASSED`: the value's class is [`Class::Lock`].
+const LOCK: u16 = EXPIRING_FIELDS;
 /// Two bits have the period in which the access count was last reported to the other owners. 0 if a report is due.
 const PERIOD_SHIFT: u32 = 11;
 pub(super) const PERIOD_MAX: u16 = 3;
 /// The upper three bits of the flags are the access count of a value, or the cause of a ghost.
 const COUNT_SHIFT: u32 = 13;
 pub(super) const COUNT_MAX: u16 = 7;
+
+/// The flags for a value's class. A hash with fields that expire loses its class, and is protected like any collection.
+#[inline]
+pub(super) const fn class_flags(class: Class, has_expiring_fields: bool) -> u16 {
+    match class {
+        _ if has_expiring_fields => EXPIRING_FIELDS,
+        Class::Ordinary => 0,
+        Class::Protected => CLASSED,
+        Class::Lock => CLASSED | LOCK,
+    }
+}
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Head {
@@ -109,6 +122,19 @@ impl Head {
         } else {
             Form::Bytes
         }
+    }
+
+    #[inline]
+    pub(super) const fn class(&self) -> Class {
+        match (self.has(CLASSED), self.has(LOCK)) {
+            (false, _) => Class::Ordinary,
+            (true, false) => Class::Protected,
+            (true, true) => Class::Lock,
+        }
+    }
+
+    pub(super) const fn has_expiring_fields(&self) -> bool {
+        self.has(EXPIRING_FIELDS) && !self.has(CLASSED)
     }
 
     pub(super) fn expires_at(&self) -> Option<u64> {

@@ -2,7 +2,7 @@
 
 use super::{
     Entry, MissCause, Position, Probe, Shard,
-    head::{GHOST, Head, OWN, SEPARATE, TOMBSTONE, UPDATED},
+    head::{GHOST, Head, OWN, SEPARATE, TOMBSTONE},
     records::{Found, Stored, prefetch},
 };
 use crate::{
@@ -84,7 +84,7 @@ impl Shard {
             version: entry.version,
             expires_at: entry.expires_at,
             form: entry.value.form(),
-            is_updated: entry.is_updated,
+            class: entry.value.class(),
             bytes: entry.value.flat().map_or(&[], |it| it),
         };
         // Checkpoints omit values below the floor, so these cannot be a base.
@@ -177,7 +177,7 @@ impl Shard {
             version: head.version,
             expires_at: head.expires_at(),
             form: head.form(),
-            is_updated: head.has(UPDATED),
+            class: head.class(),
             bytes,
         }))
     }

@@ -9,7 +9,7 @@ use std::{cmp::Reverse, collections::VecDeque};
 use bytes::Bytes;
 
 use super::head::{ALIGNMENT, DEAD, GHOST, HEAD_BYTES, Head, NEVER, SEPARATE};
-use crate::store::entry::Separate;
+use crate::store::{entry::Separate, tier::Tier};
 use crate::{tree::Tree, value::Value};
 
 pub(super) const PAGE_BYTES: usize = 64 << 10;
@@ -43,15 +43,47 @@ impl Location {
     }
 }
 
-/// The queues of pages. [`super::eviction`] explains the first three, which have the values.
+/// The queues of pages. [`super::eviction`] explains those that have values: a small and a main queue for each tier, and
+/// the pinned queue.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
 pub(super) enum Queue {
     #[default]
     Small,
     Main,
+    ProtectedSmall,
+    ProtectedMain,
+    LockSmall,
+    LockMain,
+    ScriptSmall,
+    ScriptMain,
     Pinned,
     Tombstones,
     Ghosts,
+}
+
+impl Queue {
+    #[inline]
+    pub(super) const fn of(tier: Tier, is_main: bool) -> Self {
+        let queues = [
+            [Self::Small, Self::Main],
+            [Self::ProtectedSmall, Self::ProtectedMain],
+            [Self::LockSmall, Self::LockMain],
+            [Self::ScriptSmall, Self::ScriptMain],
+        ];
+        queues[tier as usize][is_main as usize]
+    }
+
+    /// `None` if the records of the queue cannot be evicted.
+    #[inline]
+    pub(super) fn tier(self) -> Option<Tier> {
+        Tier::ALL.get(self as usize / 2).copied()
+    }
+
+    /// For a queue with a tier: whether it is the tier's main queue.
+    #[inline]
+    pub(super) const fn is_main(self) -> bool {
+        self as usize % 2 == 1
+    }
 }
 
 pub(super) const QUEUES: usize = Queue::Ghosts as usize + 1;
@@ -63,6 +95,8 @@ struct Page {
     /// All records before this offset are dead.
     first: u32,
     dead_bytes: u32,
+    /// The values of [`Pages::arrivals`] at the first and at the last record of the page.
+    arrivals: (u64, u64),
     /// No value in the page expires earlier, except for those in `soonest`. `None` if no other value expires.
     scan_at: Option<u64>,
     /// Expiries and offsets of the values that expire next, the soonest last. They may have changed since.
@@ -108,6 +142,8 @@ pub(super) struct Pages {
     compared: usize,
     /// No value expires before this time.
     due: u64,
+    /// The number of records that were appended to any queue.
+    arrivals: u64,
 }
 
 /// The index of an unused element. It is never 0, so that no location is 0.
@@ -174,18 +210,18 @@ impl Pages {
     /// The value of a record, which stays valid after the record is removed.
     #[inline]
     pub(super) fn value(&self, location: Location, head: &Head) -> Value {
+        let class = head.class();
         let bytes = match head
             .has(SEPARATE)
             .then(|| &self.separate[self.separate_number(location)])
         {
             Some(Separate {
                 tree: Some(tree), ..
-            }) => return Value::Tree(tree.clone()),
+            }) => return Value::Tree(tree.clone()).with_class(class),
             Some(separate) => separate.value.clone(),
             None => Bytes::copy_from_slice(self.contents(location, head).1),
         };
-        let form = head.form();
-        Value::Flat { bytes, form }
+        Value::of_flat(bytes, head.form()).with_class(class)
     }
 
     /// Overwrites the head of a record. Its size must stay the same.
@@ -260,9 +296,12 @@ impl Pages {
             assert!(page < PAGES_MAX, "a shard has too many pages");
             let bytes = PAGE_BYTES << u32::from(head.size() > SMALL_RECORD_BYTES_MAX);
             (self.pages[page].bytes, self.pages[page].queue) = (Vec::with_capacity(bytes), queue);
+            self.pages[page].arrivals.0 = self.arrivals;
             self.queues[queue as usize].push_back(page);
             page
         });
+        self.pages[page].arrivals.1 = self.arrivals;
+        self.arrivals += 1;
         let offset = self.pages[page].bytes.len();
         self.pages[page].bytes.extend_from_slice(&head.to_bytes());
         self.live_bytes += head.size();
@@ -301,6 +340,14 @@ impl Pages {
         let (offset, _) = self.pages[number].records().next()?;
         self.pages[number].first = offset as u32;
         Some(Location::new(number, offset))
+    }
+
+    /// Estimates how many records had been appended to any queue before this one. It orders records of different queues.
+    pub(super) fn arrival(&self, location: Location) -> u64 {
+        let (page, offset) = location.split();
+        let Page { arrivals: (first, last), bytes, .. } = &self.pages[page];
+        let last_offset = bytes.len() - self.head(location).size();
+        first + (last - first).saturating_mul(offset as u64) / last_offset.max(1) as u64
     }
 
     /// Whether too many bytes are dead.

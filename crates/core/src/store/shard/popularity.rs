@@ -71,10 +71,11 @@ impl Shard {
     /// The count with which a value is copied. `None` unless it is popular. A value in the main queue of S3-FIFO has paid
     /// for its place with accesses.
     pub(super) fn popularity(&self, stored: &Stored) -> Option<AccessCount> {
-        let count = match self.pages.queue(stored.location) {
-            Queue::Main if !self.is_lru() => stored.head.count().max(1),
-            Queue::Main | Queue::Small => stored.head.count(),
-            Queue::Pinned | Queue::Tombstones | Queue::Ghosts => 0,
+        let queue = self.pages.queue(stored.location);
+        let count = match queue.tier() {
+            Some(_) if queue.is_main() && !self.is_lru() => stored.head.count().max(1),
+            Some(_) => stored.head.count(),
+            None => 0,
         };
         (count > 0).then_some(AccessCount {
             position: stored.position.0,

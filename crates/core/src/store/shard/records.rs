@@ -14,6 +14,7 @@ use crate::{
     store::{
         Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES,
         prefetch::Prefetch,
+        tier::Tier,
     },
     tree::Tree,
 };
@@ -200,11 +201,15 @@ impl Shard {
                     .account((head.version, position), span, is_added);
             } else if head.has(DECISION) {
                 return;
-            } else if head.has(EXPIRING_FIELDS) {
+            } else if head.has_expiring_fields() {
                 self.account_fields(stored, is_added);
             }
         }
-        let queued = &mut self.queued[self.pages.queue(stored.location) as usize];
+        let queue = self.pages.queue(stored.location);
+        if let Some(tier) = queue.tier().filter(|it| *it != Tier::Ordinary) {
+            self.shares.account(tier, cost, is_added);
+        }
+        let queued = &mut self.queued[queue as usize];
         let (count, sum) = self.expiring;
         let (expiring, expiry) = head.expires_at().map_or((0, 0), |at| (1, u128::from(at)));
         let age = head.has(TOMBSTONE).then_some((head.version, position));

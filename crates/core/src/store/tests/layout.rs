@@ -74,10 +74,7 @@ fn random_record(rng: &mut SmallRng, now: u64) -> Record {
         expires_at: rng
             .random_bool(0.5)
             .then(|| now + rng.random_range(1..9000)),
-        body: Body::Value(Value::Flat {
-            bytes,
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(bytes, Form::Bytes)),
     }
 }
 

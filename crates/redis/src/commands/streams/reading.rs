@@ -250,6 +250,7 @@ impl StreamRead {
             ),
         };
         call.is_write = self.reader.is_some();
+        call.allows_oom = call.is_write;
         call
     }
 

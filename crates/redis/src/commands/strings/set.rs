@@ -1,14 +1,17 @@
 //! SET, and other commands on strings that change the expiry.
 
+use bytes::Bytes;
+
 use super::{
     super::{
         call::Call,
-        entry::Life,
+        entry::{Entry, Life},
         expiry::{Unit, life_of, positive},
         row::ParseResult,
     },
     get, on_key, persist,
 };
+use crate::store::{Class, Value};
 use crate::wire::{
     fault::Fault,
     numbers::integer,
@@ -22,6 +25,23 @@ pub(super) enum When {
     Always,
     Absent,
     Present,
+}
+
+impl When {
+    /// Stores the string of a command whose condition is met. The expiry stays the same.
+    pub(super) fn store(self, entry: &mut Entry, value: &Bytes) -> Result<(), Fault> {
+        // A script can renew a lock by reading its token, and setting it again.
+        let is_renewal =
+            entry.class() == Class::Lock && entry.raw().and_then(Value::flat) == Some(value);
+        let class = match self {
+            Self::Always if !is_renewal => Class::Ordinary,
+            Self::Absent => Class::Lock,
+            Self::Always | Self::Present => entry.class().renewed(),
+        };
+        entry.put_string(value.clone())?;
+        entry.set_class(class);
+        Ok(())
+    }
 }
 
 /// The options of `SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT time | KEEPTTL]`, in any order.
@@ -116,7 +136,7 @@ pub(super) fn set(command: &Arguments) -> ParseResult {
         if !is_met {
             return Ok(previous.unwrap_or(Reply::Null));
         }
-        entry.put_string(value.clone())?;
+        options.when.store(entry, &value)?;
         entry.set_life(options.life);
         Ok(previous.unwrap_or(OK))
     })
@@ -127,7 +147,7 @@ pub(super) fn set_for(command: &Arguments, name: &'static str, unit: Unit) -> Pa
     let life = positive(command.get(2), unit, name, Life::For)?;
     let value = command.bytes(3);
     on_key(command, move |entry| {
-        entry.put_string(value.clone())?;
+        When::Always.store(entry, &value)?;
         entry.set_life(life);
         Ok(OK)
     })
@@ -191,7 +211,7 @@ pub(super) fn set_many_for(command: &Arguments) -> ParseResult {
             return Ok(Reply::flag(false));
         }
         for (key, value) in values.iter().enumerate() {
-            entries[key].put_string(value.clone())?;
+            options.when.store(&mut entries[key], value)?;
             entries[key].set_life(options.life);
         }
         Ok(Reply::flag(true))

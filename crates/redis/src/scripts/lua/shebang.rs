@@ -16,12 +16,15 @@ pub(super) struct Shebang<'a> {
     pub(super) code: &'a [u8],
     /// Whether the script has the flag `no-writes`.
     pub(super) is_read_only: bool,
+    /// Whether the script has the flag `allow-oom`.
+    pub(super) allows_oom: bool,
 }
 
 pub(super) fn parse(text: &[u8]) -> Result<Shebang<'_>, ScriptError> {
     let mut parsed = Shebang {
         code: text,
         is_read_only: false,
+        allows_oom: false,
     };
     if !text.starts_with(b"#!") {
         return Ok(parsed);
@@ -46,6 +49,7 @@ pub(super) fn parse(text: &[u8]) -> Result<Shebang<'_>, ScriptError> {
                 return error("Unexpected flag in script shebang: ", flag);
             }
             parsed.is_read_only |= flag == "no-writes";
+            parsed.allows_oom |= flag == "allow-oom";
         }
     }
     Ok(parsed)

@@ -66,10 +66,7 @@ impl TestCluster {
     /// Gives each key but the last one its name as its value.
     async fn set_to_names(&self) {
         let sets = keys().take(4).map(|key| Set {
-            value: Value::Flat {
-                bytes: key.bytes().clone(),
-                form: Form::Text,
-            },
+            value: Value::of_flat(key.bytes().clone(), Form::Text),
             key,
             ttl: Ttl::Never,
         });

@@ -13,10 +13,7 @@ fn append_letter(owner: &SingleOwner<'_>) -> Option<usize> {
             .and_then(Value::flat)
             .map_or(&[][..], |bytes| bytes);
         length = before.len();
-        let value = Value::Flat {
-            bytes: [before, b"a"].concat().into(),
-            form: Form::Text,
-        };
+        let value = Value::of_flat([before, b"a"].concat().into(), Form::Text);
         Some(NewValue {
             value: Some(value),
             expires_at: None,

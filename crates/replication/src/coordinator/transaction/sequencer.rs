@@ -158,11 +158,7 @@ impl TransactionCoordinator {
             Some(Ok(Some(Err(UpdateError::Declined)))) => ForwardOutcome::Declined,
             Some(Err(Failure::NotSent | Failure::NotFull)) => ForwardOutcome::SequencerFailed,
             answer => {
-                match Box::pin(
-                    self.fence_forward(id, self.context.clock.monotonic() + timeout + LEASE_MAX),
-                )
-                .await
-                {
+                match Box::pin(self.decide_forward(id, timeout)).await {
                     Ok(Some(ReplyRecord {
                         replies: Some(replies),
                         ..
@@ -184,6 +180,24 @@ impl TransactionCoordinator {
         Ok(outcome)
     }
 
+    /// Fences a forward, and repeats that for as long as a write waits for its outcome.
+    async fn decide_forward(
+        &self,
+        id: TransactionId,
+        timeout: Duration,
+    ) -> Result<Option<ReplyRecord>, UpdateError> {
+        let (context, key) = (&self.context, id.decision_key());
+        let since = context.clock.monotonic();
+        let until = since + context.outcome_timeout();
+        loop {
+            let deadline = context.clock.monotonic() + timeout + LEASE_MAX;
+            let fenced = self.fence_forward(id, deadline).await;
+            if fenced.is_ok() || context.await_repetition(&key, since, until).await.is_none() {
+                return fenced;
+            }
+        }
+    }
+
     /// Raises a reply record to the number of a forward. Returns the record, or `None` if it is missing.
     async fn fence_forward(
         &self,
@@ -200,10 +214,7 @@ impl TransactionCoordinator {
             .updates
             .repeat_update(&id.decision_key(), update, options)
             .await?;
-        let value = Value::Flat {
-            bytes: outcome.reply.unwrap_or_default(),
-            form: Form::Bytes,
-        };
+        let value = Value::of_flat(outcome.reply.unwrap_or_default(), Form::Bytes);
         Ok(ReplyRecord::decode(&value))
     }
 

@@ -179,10 +179,7 @@ fn add_hints_of_mib(world: &TestCluster, target: NodeId, mib: usize) {
     for index in 0..16 * mib {
         let bytes = vec![0; 64 * 1024].into();
         let large = Record {
-            body: Body::Value(Value::Flat {
-                bytes,
-                form: Form::Bytes,
-            }),
+            body: Body::Value(Value::of_flat(bytes, Form::Bytes)),
             ..record(NONE)
         };
         world.hints.add(target, &key(&index.to_string()), &large);

@@ -26,10 +26,7 @@ fn record(version: u64, length: usize) -> Record {
     Record {
         version: Version::new(Stamp::from_raw(version), 0),
         expires_at: None,
-        body: Body::Value(Value::Flat {
-            bytes,
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(bytes, Form::Bytes)),
     }
 }
 

@@ -97,10 +97,7 @@ async fn awaited_slots_and_rounds_do_not_wait_for_a_slow_copy() {
 
     // A copy of all slots has its first page, and waits to ask for the next one. It makes no progress until it is polled.
     for key in (0..20).map(|number| key(&format!("large-{number}"))) {
-        let body = Body::Value(Value::Flat {
-            bytes: vec![0; 40_000].into(),
-            form: Form::Bytes,
-        });
+        let body = Body::Value(Value::of_flat(vec![0; 40_000].into(), Form::Bytes));
         let mut large = record(Duration::ZERO);
         large.body = body;
         peers.store(PEER).merge(&key, large, 0);
@@ -170,10 +167,7 @@ async fn a_slot_that_was_deleted_during_its_copy_gets_no_mark() {
 async fn a_source_that_deletes_a_slot_during_its_copy_passes_on_no_mark() {
     let (peers, own) = replacement();
     let (slot, mut large) = (Slot(0), record(Duration::ZERO));
-    large.body = Body::Value(Value::Flat {
-        bytes: vec![0; 40_000].into(),
-        form: Form::Bytes,
-    });
+    large.body = Body::Value(Value::of_flat(vec![0; 40_000].into(), Form::Bytes));
     let keys = (0..).map(|number| key(&format!("large-{number}")));
     let keys = Vec::from_iter(keys.filter(|it| it.slot(SLOTS) == slot).take(20));
     for key in &keys {
@@ -334,10 +328,7 @@ async fn a_mark_that_rises_during_the_copy_hides_no_value() {
         Vec::from_iter(all.filter(|it| it.slot(SLOTS) == slot).take(count))
     };
     let large = Record {
-        body: Body::Value(Value::Flat {
-            bytes: vec![0; 40_000].into(),
-            form: Form::Bytes,
-        }),
+        body: Body::Value(Value::of_flat(vec![0; 40_000].into(), Form::Bytes)),
         ..record(Duration::ZERO)
     };
     for key in keys("large", 10) {

@@ -24,7 +24,7 @@ use crate::{
     receipts::{Receipt, ReceiptList},
     ring::SlotConfiguration,
     store::Base,
-    store::{Body, Holder, Record, Value},
+    store::{Holder, Record, Value},
     trace::TraceParent,
     version::{Stamp, Version},
 };
@@ -50,6 +50,7 @@ const SHORT_TAG_MAX: u8 = 15;
 /// Values of `Write.rule`.
 const PROPOSAL: u64 = peer::write::Rule::Proposal as u64;
 const VALID: u64 = peer::write::Rule::Valid as u64;
+const CHAINED: u64 = 3;
 /// An upper bound of the size of `Write.proposal` with the tags around it, in bytes.
 const BASE_BYTES_MAX: usize = 48;
 /// Typical size of a `KeyRead`, in bytes.
@@ -63,6 +64,8 @@ pub struct ReceivedBatch {
     pub receiver: u64,
     /// The time of the sender's hybrid clock.
     pub clock: u64,
+    /// The sender has no open write below this version.
+    pub confirmed: Option<Version>,
     /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
     pub operations: Vec<(u64, Result<Operation, Malformed>)>,
 }
@@ -87,8 +90,10 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<ReceivedBatch, Malformed
         operations.push((operation.token, Ok(operation)));
     }
     let _accepts_trees = fields.varint(5)?;
+    let confirmed = confirmation(fields.fixed(6)?, fields.fixed(7)?);
     fields.end()?;
     Ok(ReceivedBatch {
+        confirmed,
         receiver,
         clock,
         operations,
@@ -105,6 +110,7 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> ReceivedBatch {
     ReceivedBatch {
         receiver: batch.receiver,
         clock: batch.clock,
+        confirmed: confirmation(batch.confirmed_stamp, batch.confirmed_writer),
         operations: operations.collect(),
     }
 }
@@ -112,6 +118,18 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> ReceivedBatch {
 /// Ends an encoded batch with `accepts_trees`. Without this field, release 1.0.0 flattens the trees in its replies.
 pub fn put_accepts_trees(out: &mut BytesMut) {
     out.put_slice(&[5 << 3 | VARINT, 1]);
+}
+
+/// Appends the fields that follow `accepts_trees`.
+pub fn put_confirmation(confirmed: Version, out: &mut BytesMut) {
+    out.put_u8(6 << 3 | FIXED);
+    out.put_u64_le(confirmed.stamp.raw());
+    out.put_u8(7 << 3 | FIXED);
+    out.put_u64_le(confirmed.writer);
+}
+
+fn confirmation(stamp: u64, writer: u64) -> Option<Version> {
+    (stamp > 0).then(|| Version::new(Stamp::from_raw(stamp), writer))
 }
 
 /// Appends an operation to an encoded batch.
@@ -254,10 +272,7 @@ impl<'a> OperationEncoder<'a> {
         };
         let mut record = encode_record(match substitute {
             None => record,
-            Some(_) => Record {
-                body: Body::Value(Value::EMPTY),
-                ..record
-            },
+            Some(_) => record.with_contents(Value::EMPTY),
         });
         if let Some(
             Substitute::Patch(patch) | Substitute::BarePatch(patch) | Substitute::Delta(patch),
@@ -272,9 +287,11 @@ impl<'a> OperationEncoder<'a> {
         of_value.varint(4, record.kind as u64);
         of_value.length_unless_empty(5, record.value.len());
         let mut of_record = Head::<48>::new();
-        of_record.length(2, of_value.bytes().len() + record.value.len());
+        let mut end = Head::<40>::new();
+        end.varint(6, record.retention.into());
+        of_record.length(2, of_value.length + record.value.len() + end.length);
         of_record.append(&of_value);
-        let end = write_options(origin, substitute);
+        put_write_options(origin, substitute, &mut end);
         let mut rest = SmallVec::new();
         if let Some(list) = receipts {
             put_list(list, base, &mut rest);
@@ -301,10 +318,9 @@ impl<'a> OperationEncoder<'a> {
     }
 }
 
-/// The fields of a write between its record and its receipts.
+/// Appends the fields of a write between its record and its receipts.
 #[inline]
-fn write_options(origin: Origin, substitute: Option<&Substitute>) -> Head<32> {
-    let mut end = Head::<32>::new();
+fn put_write_options(origin: Origin, substitute: Option<&Substitute>, end: &mut Head<40>) {
     end.varint(3, u64::from(origin == Origin::ValidRead));
     end.varint(4, u64::from(origin == Origin::Update));
     match substitute {
@@ -319,10 +335,10 @@ fn write_options(origin: Origin, substitute: Option<&Substitute>) -> Head<32> {
     }
     match origin {
         Origin::Proposal => end.varint(7, PROPOSAL),
+        Origin::Chained => end.varint(7, CHAINED),
         Origin::Valid | Origin::ValidRead => end.varint(7, VALID),
         Origin::Client | Origin::Update => {}
     }
-    end
 }
 
 /// The fields of a read between its key and its function.
@@ -542,6 +558,7 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
     let source = fields.optional_fixed(6)?;
     let origin = match (is_write_back, is_update, fields.varint(7)?) {
         (false, false, PROPOSAL) => Origin::Proposal,
+        (false, false, CHAINED) => Origin::Chained,
         (false, false, VALID) => Origin::Valid,
         (false, false, _) => Origin::Client,
         (true, ..) => Origin::ValidRead,
@@ -560,6 +577,7 @@ fn read_write(mut fields: Fields<'_>, kind: u8) -> Result<Kind, Malformed> {
         expires_at: record.varint(3)?,
         kind: record.varint(4)? as i32,
         value: record.bytes(5)?,
+        retention: record.varint(6)? as u32,
     };
     record.end()?;
     let substitute = match (kind, base, source) {

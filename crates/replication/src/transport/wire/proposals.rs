@@ -16,7 +16,7 @@ use crate::{
     patch::Patch,
     proposal::{ProposedChange, ProposedKey, TransactionProposal},
     store::{Base, Known},
-    store::{Body, Holder, Record, Value},
+    store::{Holder, Value},
     version::{Stamp, Version},
 };
 
@@ -64,10 +64,7 @@ fn encode_key(proposed: &ProposedKey) -> transaction_proposal::Key {
     let record = change.map(|it| match substitute {
         Some(Substitute::Patch(patch) | Substitute::Delta(patch)) => peer::Record {
             value: patch.changes.clone(),
-            ..encode_record(Record {
-                body: Body::Value(Value::EMPTY),
-                ..it.record
-            })
+            ..encode_record(it.record.with_contents(Value::EMPTY))
         },
         _ => encode_record(it.record.clone()),
     });

@@ -19,7 +19,7 @@ pub(in crate::transport) fn any_record() -> impl Strategy<Value = Record> {
     let bytes = prop::collection::vec(any::<u8>(), 0..64).prop_map(Bytes::from);
     let form = prop_oneof![Just(Form::Text), Just(Form::Bytes)];
     let value = (bytes, form, prop::option::of(1u64..)).prop_map(|(bytes, form, expires_at)| {
-        (Body::Value(Value::Flat { bytes, form }), expires_at)
+        (Body::Value(Value::of_flat(bytes, form)), expires_at)
     });
     let body = prop_oneof![3 => value, 1 => Just((Body::Tombstone, None))];
     (any_version(), body).prop_map(|(version, (body, expires_at))| Record {
@@ -347,10 +347,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
     let record = Record {
         version,
         expires_at: Some(8),
-        body: Body::Value(Value::Flat {
-            bytes: Bytes::from_static(b"value"),
-            form: Form::Text,
-        }),
+        body: Body::Value(Value::of_flat(Bytes::from_static(b"value"), Form::Text)),
     };
     let read_kind = Kind::Read {
         key: key.clone(),

@@ -295,7 +295,7 @@ fn encode_value(value: Value) -> peer::Record {
     encode_record(Record {
         version: Version::default(),
         expires_at: None,
-        body: Body::Value(Value::Flat { bytes, form }),
+        body: Body::Value(Value::of_flat(bytes, form)),
     })
 }
 
@@ -319,10 +319,7 @@ mod tests {
     }
 
     fn value(form: Form) -> Value {
-        Value::Flat {
-            bytes: Bytes::from_static(b"value"),
-            form,
-        }
+        Value::of_flat(Bytes::from_static(b"value"), form)
     }
 
     #[test]

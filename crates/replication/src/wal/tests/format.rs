@@ -71,7 +71,7 @@ async fn with_all_items() -> MemoryDisk {
         version: version(number),
         expires_at: (number == 2).then_some(5000),
         form: [Form::Bytes, Form::Text][number as usize % 2],
-        is_updated: number > 2,
+        class: crate::store::Class::of_bits((number > 2).into()),
         bytes,
     };
     let base = vec![b'x'; 5000];
@@ -130,7 +130,7 @@ async fn assert_all_items(disk: &MemoryDisk) {
         (key(3), value(4, [&[b'x'; 5000][..], b"y"].concat())),
         (key(5), value(6, Vec::new())),
     ];
-    records[0].1.body = Body::Value(Value::Flat { bytes, form });
+    records[0].1.body = Body::Value(Value::of_flat(bytes, form));
     records[1].1.expires_at = Some(5000);
     records[3].1.body = Body::Tombstone;
     assert_eq!(page.records, records);

@@ -11,7 +11,7 @@ const VERSION_3: &[u8] = include_bytes!("version-3.wal");
 
 fn flat(bytes: &'static [u8]) -> Content {
     let (bytes, form) = (Bytes::from_static(bytes), Form::Bytes);
-    (Value::Flat { bytes, form }, None)
+    (Value::of_flat(bytes, form), None)
 }
 
 fn large() -> Content {
