@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 
 import launcher
 from nodes import bench
-from redis_benchmark import GET, HSET, INCR, MSET, PFADD, PFCOUNT, SET, Command, rate
+from redis_benchmark import GET, HSET, INCR, MGET, MSET, PFADD, PFCOUNT, SET, Command, rate
 
 Nodes = list[launcher.Node]
 # Sends requests, and returns their number.
@@ -67,11 +67,22 @@ def pipelined_mset(nodes: Nodes) -> int:
     return pipelined(MSET, nodes, REQUESTS if len(nodes) == 1 else REQUESTS // 10)
 
 
+def mget_after_sets(nodes: Nodes) -> int:
+    """Reads values that were just written, which the node must check. The instructions include the writes."""
+    rounds, requests = 20, 96
+    for _ in range(rounds):
+        rate(nodes[0].client()[1], SET, requests, keys=200)
+        rate(nodes[0].client()[1], MGET, requests, keys=200)
+    return rounds * requests
+
+
 def loads(generator: str) -> dict[str, Load]:
     """The loads by name. `generator` is the binary that sends the gRPC requests."""
     found: dict[str, Load] = {f"gRPC {shape}": functools.partial(over_grpc, generator, shape) for shape in ("set", "get")}
     for command in (SET, GET, HSET, INCR, PFADD, PFCOUNT):
         found[f"pipelined {command[0]}"] = functools.partial(pipelined, command)
+    found["pipelined MGET of ten keys"] = functools.partial(pipelined, MGET, requests=REQUESTS // 4)
+    found["pipelined MGET of ten new values"] = mget_after_sets
     found["pipelined MSET of ten keys"] = pipelined_mset
     found["pipelined SET in database 1"] = functools.partial(pipelined, ("--dbnum", "1", *SET))
     found["pipelined SET with an expiry in database 1"] = functools.partial(pipelined, ("--dbnum", "1", *SET, "EX", "600"))

@@ -11,6 +11,7 @@ RANDOM = "__rand_int__"
 SET: Command = ("SET", f"string:{RANDOM}", "x" * 100)
 GET: Command = ("GET", f"string:{RANDOM}")
 MSET: Command = ("MSET", *SET[1:] * 10)
+MGET: Command = ("MGET", *GET[1:] * 10)
 HSET: Command = ("HSET", f"hash:{RANDOM}", "field", RANDOM)
 INCR: Command = ("INCR", f"counter:{RANDOM}")
 PFADD: Command = ("PFADD", "visitors", RANDOM)

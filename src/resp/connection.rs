@@ -47,8 +47,8 @@ use self::{
 use super::{
     Port,
     clients::{PortKind, Socket},
-    commands::table::CommandId,
     execute::{
+        access_set::Order,
         blocking::Blocked,
         errors::is_unavailable,
         reply_order::ReplyPlace,
@@ -123,7 +123,10 @@ pub(super) struct Connection {
     window: Window,
     /// Commands of the window that have not started, in their order.
     queued: Vec<QueuedCommand>,
-    /// Whether the next command has had to wait for an earlier write with another command.
+    /// The last command of the last run that has started, and the hash of its key.
+    last_of_run: Option<Place>,
+    last_key_of_run: Option<u64>,
+    /// Whether the next command has had to wait for an earlier write.
     has_waited: bool,
     /// Counts and times the commands of `pending` and `window`.
     timer: CommandTimer,
@@ -137,7 +140,7 @@ pub(super) struct Connection {
 /// A command that is parsed and has not started.
 struct PendingCommand {
     step: Step,
-    command: CommandId,
+    order: Order,
     /// Set if the command is sampled for tracing.
     span: Option<Box<Span>>,
     /// The protocol of the reply.
@@ -222,6 +225,8 @@ impl Connection {
             pending: VecDeque::new(),
             window: Window::default(),
             queued: Vec::new(),
+            last_of_run: None,
+            last_key_of_run: None,
             has_waited: false,
             timer: CommandTimer::default(),
             command_sampler: Sampler::default(),
@@ -437,8 +442,8 @@ impl Connection {
                 _ => begin_span(&self.port.guard, command),
             };
             self.pending.push_back(PendingCommand {
+                order: self.order_of(&step, span.is_some()),
                 step,
-                command,
                 span,
                 protocol: self.session.protocol,
                 reads_locally: self.session.reads_locally(),

@@ -2,6 +2,7 @@
 //!
 //! - `step`: a command that is ready to be executed. `access_set`: which steps must wait for each other.
 //!   `batches`: executes commands of a pipeline together. `pipelines`: commits commands of a pipeline together.
+//!   `runs`: executes consecutive writes so that they become visible in their order.
 //! - `requests`, `multi_key`, `cluster`, `node_commands`: commands on one key, on several keys, on the cluster, and about
 //!   the node.
 //! - `errors`: the error replies to failed requests.
@@ -18,6 +19,7 @@ mod absent_watches;
 pub(super) mod access_set;
 mod batches;
 pub(super) mod blocking;
+pub(super) mod copies;
 mod cluster;
 pub(super) mod errors;
 pub(super) mod multi_key;
@@ -28,6 +30,7 @@ pub(super) mod remote;
 pub(in crate::resp) mod reply_order;
 mod reply_room;
 pub(super) mod requests;
+pub(super) mod runs;
 pub(super) mod scripts;
 pub(super) mod single_owner;
 pub(super) mod step;

@@ -7,6 +7,7 @@
 //! of another root than their own. `docs/glossary.md` defines the other terms, such as
 //! full owner, ghost and promise.
 
+pub mod chains;
 mod failed_log;
 mod proposals;
 mod reads;
@@ -16,6 +17,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use self::chains::Chains;
 use crate::{
     clock::Now,
     intent::Outline,
@@ -30,7 +32,7 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Absence, Applied, Body, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record,
+        Absence, Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record,
         Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
@@ -60,6 +62,7 @@ pub struct Replica {
     /// Passed to the functions that reads include.
     limits: ValueLimits,
     staging: Arc<Staging>,
+    chains: Arc<Chains>,
     wal: Wal,
 }
 
@@ -75,6 +78,7 @@ impl Replica {
             tracer: Tracer::off(),
             decode_function: |_| None,
             limits: ValueLimits::default(),
+            chains: Arc::default(),
             wal: Wal::default(),
         }
     }
@@ -105,6 +109,10 @@ impl Replica {
     #[inline]
     pub const fn staging(&self) -> &Arc<Staging> {
         &self.staging
+    }
+
+    pub const fn chains(&self) -> &Arc<Chains> {
+        &self.chains
     }
 
     /// Adds spans for sampled requests.
@@ -173,10 +181,15 @@ impl Replica {
 
     #[inline]
     fn execute(&self, operation: &Operation, now: Now) -> OperationReply {
-        match self.wal.check_writable() {
+        if let Some(refusal) = self.chains.refusal(operation, now.monotonic) {
+            return refusal;
+        }
+        let reply = match self.wal.check_writable() {
             Ok(()) => self.apply(operation, now),
             Err(_) => self.execute_without_log(operation, now),
-        }
+        };
+        self.chains.note(operation, &reply);
+        reply
     }
 
     fn apply(&self, operation: &Operation, now: Now) -> OperationReply {
@@ -304,11 +317,7 @@ impl Replica {
                 reads,
                 avoids_transactions,
             } => {
-                return OperationReply::Reads(self.read_all(
-                    reads,
-                    *avoids_transactions,
-                    wall_millis,
-                ));
+                return OperationReply::Reads(self.read_all(reads, *avoids_transactions, now));
             }
             Kind::NoteQuery(query) => match vote {
                 Some(vote) => OperationReply::Read(self.note_reply(query, vote)),
@@ -412,7 +421,7 @@ impl Replica {
         {
             self.discard_if_root_changed(operation, key, record);
             // To a proposal, `WrongConfig` means that nothing was stored.
-            if *origin == Origin::Proposal {
+            if matches!(origin, Origin::Proposal | Origin::Chained) {
                 return OperationReply::Failed(Failure::Broken);
             }
         }
@@ -442,14 +451,17 @@ impl Replica {
             Substitute::Patch(patch) | Substitute::BarePatch(patch) => {
                 self.staging.construct_patched(key, record, patch)
             }
-            Substitute::Reference(_) => self.staging.construct(key, record.version),
+            Substitute::Reference(_) => {
+                let mut staged = self.staging.construct(key, record.version)?;
+                staged.set_retention(record.retention());
+                Some(staged)
+            }
             Substitute::Delta(delta) => {
                 let base = self.store.held_value(key, Some(delta.base))?;
-                let body = Body::Value(match delta.changes.is_empty() {
+                Some(record.with_contents(match delta.changes.is_empty() {
                     true => Intent::of(base.value()?)?.resolved(Outcome::Committed)?.0,
                     false => with_delta(base.value()?, &delta.changes)?,
-                });
-                Some(Record { body, ..*record })
+                }))
             }
         }
     }
@@ -658,6 +670,8 @@ impl Replica {
             // becomes a ghost at once.
             let now_millis = self.clock.now(now.wall_millis).millis();
             let is_live = record.is_live(now_millis);
+            let is_protected =
+                (record.value()).is_some_and(|it| self.store.protects(&key, it, record.expires_at));
             let applied = apply(&self.store, &key, record, now_millis);
             if let Applied::Promised { .. } = applied {
                 merged.promised.push(index);
@@ -666,7 +680,7 @@ impl Replica {
                 merged.taken += 1;
                 merged.stored += u64::from(matches!(applied, Applied::Stored { .. }));
                 if is_live && applied == Applied::BelowMark {
-                    merged.below_mark.push(key);
+                    merged.below_mark.push((key, is_protected));
                 }
             } else {
                 self.store.discard(&key, version);
@@ -900,7 +914,8 @@ pub struct MergeResult {
     /// The slots of these records.
     pub promised_slots: SlotSet,
     /// Keys of values that were not stored because this node's mark covers them. They count as `taken`.
-    pub below_mark: Vec<Key>,
+    /// Each key comes with whether the store [protects](Store::protects) its value.
+    pub below_mark: Vec<(Key, bool)>,
 }
 
 impl MergeResult {

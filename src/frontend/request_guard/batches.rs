@@ -59,7 +59,7 @@ impl RequestGuard {
             self.write_log().await;
         }
         if self.wal.is_behind()
-            && let Err(timeout) = Box::pin(self.await_disk(op, needed)).await
+            && let Err(timeout) = Box::pin(self.await_disk(api, op, needed)).await
         {
             results
                 .iter_mut()
@@ -68,9 +68,13 @@ impl RequestGuard {
         }
         self.check_all_logged(op, epoch, results.iter_mut().flatten());
         recorder.code = Code::Ok;
-        for result in &results {
+        for result in &mut results {
             match result {
                 Some(Ok(_)) => {}
+                Some(Err(error)) if api == Api::Resp && self.is_delayed(error, arrived) => {
+                    *result = None;
+                    recorder.withdraw_one();
+                }
                 Some(Err(error)) => {
                     recorder.fail_one(ApiError::from(error.clone()).statuses().label)
                 }
@@ -92,12 +96,13 @@ impl RequestGuard {
     }
 
     /// Executes updates of different keys for Redis clients, and returns the results in order. `None` if the node cannot admit
-    /// them as a group.
+    /// them as a group. With `is_chain`, they become visible in their order, and the last ones may not be executed.
     pub(crate) async fn update_batch(
         &self,
         arrived: Monotonic,
         keys: &[Key],
         updates: impl Iterator<Item = (Condition, Change)>,
+        is_chain: bool,
     ) -> Option<Vec<Result<CommandResult, ApiError>>> {
         let mut options = self.default_options(arrived).ok()?;
         let _permit = self
@@ -115,14 +120,14 @@ impl RequestGuard {
         let updates = pin!(
             self.coordinator
                 .updates
-                .update_batch(keys, updates, options)
+                .update_batch(keys, updates, is_chain, options)
         );
         let (mut results, needed) = logged::run(&self.wal, Op::Update, updates).await;
         if !self.wal.is_written(needed) {
             self.write_log().await;
         }
         if self.wal.is_behind()
-            && let Err(timeout) = Box::pin(self.await_disk(Op::Update, needed)).await
+            && let Err(timeout) = Box::pin(self.await_disk(Api::Resp, Op::Update, needed)).await
         {
             results
                 .iter_mut()
@@ -130,6 +135,7 @@ impl RequestGuard {
                 .for_each(|it| *it = Err(timeout.clone()));
         }
         self.check_all_logged(Op::Update, epoch, results.iter_mut());
+        (results.len()..keys.len()).for_each(|_| recorder.withdraw_one());
         recorder.code = Code::Ok;
         let results = results.into_iter().map(|it| {
             it.map_err(ApiError::from)
@@ -138,7 +144,8 @@ impl RequestGuard {
         Some(results.collect())
     }
 
-    /// Executes a batch. Returns the results in the order of `sets`.
+    /// Executes a batch. Returns the results in the order of `sets`. With `is_chain`, they become visible in their order, and
+    /// the last ones may not be executed.
     ///
     /// `None` if the node cannot admit them as a group. The caller must then execute each Set separately.
     pub(crate) async fn set_batch(
@@ -146,18 +153,25 @@ impl RequestGuard {
         api: Api,
         arrived: Monotonic,
         sets: &[Set],
+        is_chain: bool,
     ) -> Option<Vec<Result<CommandResult, ApiError>>> {
         let mut options = self.default_options(arrived).ok()?;
         let _permit = self.admit_batch(api, sets.len(), &mut options).await?;
         let count = sets.len() as u64;
         let mut recorder = Recorder::begin(self, api, Op::Set, arrived, count, None);
         let epoch = self.wal.epoch();
-        let batch = pin!(self.coordinator.writes.set_batch(sets, options));
+        let batch = pin!(async {
+            match is_chain {
+                true => self.coordinator.writes.set_chain(sets, options).await,
+                false => self.coordinator.writes.set_batch(sets, options).await,
+            }
+        });
         let (mut results, needed) = logged::run(&self.wal, Op::Set, batch).await;
         if !self.wal.is_written(needed) {
             self.write_log().await;
         }
         self.check_all_logged(Op::Set, epoch, results.iter_mut());
+        (results.len()..sets.len()).for_each(|_| recorder.withdraw_one());
         recorder.code = Code::Ok;
         let results = results.into_iter().map(|result| {
             let result = result.map_err(ApiError::from);

@@ -7,15 +7,17 @@ use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 
-use super::{local_reads, path::BatchKind, queue::update_of, session::Session};
+use super::{local_reads, session::Session};
 use crate::resp::execute::errors::unlogged;
 use crate::{
     clock::Monotonic,
     resp::{
         Port,
         execute::{
+            access_set::Order,
             reply_order::ReplyPlace,
             requests::{Requests, Route},
+            runs::Writes,
             single_owner::{change, execute, first_key, write_reply},
             step::Step,
         },
@@ -65,7 +67,7 @@ impl InProcessClient {
         self.encode(reply)
     }
 
-    /// Executes updates of different keys as a connection executes a pipeline: as a batch if all can join one, and otherwise as
+    /// Executes writes of different keys as a connection executes a pipeline: as a run if all can join one, and otherwise as
     /// one transaction. Returns an array with their replies.
     pub async fn execute_pipeline(&mut self, commands: &[Vec<Bytes>]) -> Bytes {
         self.session.begin_batch();
@@ -75,14 +77,13 @@ impl InProcessClient {
                 .map(|it| self.session.take(&Arguments::of_parts(it))),
         );
         let requests = self.requests(ReplyPlace::Combined);
-        let (route, now) = (&self.route, requests.arrived);
-        let can_join = |it: &Step| {
-            BatchKind::of(it, route, now) == Some(BatchKind::Update)
-                && !it.joins_transactions(route, now)
-        };
-        let reply = if steps.iter().all(can_join) {
-            let (keys, functions) = steps.into_iter().filter_map(update_of).unzip();
-            requests.update_batch(keys, functions).await
+        let orders = Vec::from_iter(steps.iter().map(|it| it.order(&self.route.guard)));
+        let reply = if let Some(&Order::Run(kind)) = orders.first()
+            && orders.iter().all(|it| *it == Order::Run(kind))
+        {
+            let count = steps.len();
+            let writes = Writes::of(kind, steps.into_iter(), count);
+            requests.write_run(writes, count, false).await
         } else {
             requests
                 .transact_pipeline(steps, self.session.next_caller())
@@ -113,6 +114,12 @@ impl InProcessClient {
         std::iter::from_fn(|| self.session.next_pushes())
             .flatten()
             .collect()
+    }
+
+    /// Whether the node would have closed the connection, because the client has missed a push.
+    #[must_use]
+    pub fn has_missed_pushes(&self) -> bool {
+        self.session.has_missed_pushes()
     }
 
     async fn run(&mut self, mut step: Step) -> Reply {

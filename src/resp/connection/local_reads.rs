@@ -82,9 +82,8 @@ impl Connection {
             .pending
             .front()
             .filter(|it| it.reads_locally && it.span.is_none() && is_read(&it.step))?;
-        let may_overtake = || {
-            self.window.admits(next.step.access_set()) && !self.window.holds_up(self.order_of(next))
-        };
+        let may_overtake =
+            || self.window.admits(next.step.access_set()) && !self.window.holds_up(next.order);
         (self.window.is_empty() || may_overtake()).then_some(next)
     }
 }

@@ -11,7 +11,7 @@ use crate::{
     resp::{
         commands::{call::Call, command::Keys, entry::Caller},
         execute::{
-            access_set::{AccessSet, Order},
+            access_set::{AccessSet, Order, RunKind},
             multi_key::CONCURRENT_MAX,
             requests::Route,
             single_owner::first_key,
@@ -36,7 +36,9 @@ pub(super) enum CommandPath {
     SameKey,
     /// Consecutive MGETs, which share their round trips.
     MultiGet,
-    /// Together with commands of the same kind on other keys.
+    /// Together with the neighbouring writes of the same kind, which become visible in their order.
+    Run(RunKind),
+    /// Together with commands of the same kind on other keys, in any order.
     Batch(BatchKind),
     /// By itself.
     Request,
@@ -95,7 +97,7 @@ impl Connection {
             }
         }
 
-        let order = self.order_of(next);
+        let order = next.order;
         if self.window.holds_up(order) {
             self.has_waited = true;
             return None;
@@ -119,14 +121,22 @@ impl Connection {
 
         let next = self.pending.front()?;
         let access = next.step.access_set();
-        let joins = next.step.joins_transactions(&self.route, self.arrived);
-        if let Some((count, order)) = self.writes_of_one_key(access) {
-            let path = if joins {
-                CommandPath::Transaction
-            } else {
-                CommandPath::SameKey
+        let joins = || next.step.joins_transactions(&self.route, self.arrived);
+        if let Some(count) = self.writes_of_one_key(access) {
+            let order = match order {
+                Order::Free => order,
+                Order::Run(_) | Order::Always => Order::Always,
             };
-            return Some(Choice::of(path, count, access, order));
+            if !self.window.holds_up(order) {
+                let path = if joins() {
+                    CommandPath::Transaction
+                } else {
+                    CommandPath::SameKey
+                };
+                return Some(Choice::of(path, count, access, order));
+            }
+            self.has_waited = true;
+            return None;
         }
 
         if self.window.available() == 0 {
@@ -135,6 +145,12 @@ impl Connection {
         let may_queue = order != Order::Always && matches!(access, AccessSet::Key { .. });
         let blocker = match self.window.last_conflict(access) {
             None => None,
+            Some((place, _)) if order != Order::Free && self.merges_with_queued(place, next) => {
+                None
+            }
+            Some((_, AccessSet::Key { is_write: true, .. })) if order != Order::Free => {
+                return None;
+            }
             Some((blocker, AccessSet::Key { is_write, .. }))
                 if may_queue && next.step.may_be_overtaken(is_write) =>
             {
@@ -143,7 +159,17 @@ impl Connection {
             Some(_) => return None,
         };
         let has_company = blocker.is_some() || self.pending.len() + self.queued.len() > 1;
-        let path = if joins {
+        let order = match order {
+            Order::Run(kind) if has_company || !self.window.is_empty() => {
+                return Some(Choice {
+                    blocker,
+                    ..Choice::of(CommandPath::Run(kind), 1, access, order)
+                });
+            }
+            Order::Run(_) => Order::Always,
+            Order::Free | Order::Always => order,
+        };
+        let path = if joins() {
             CommandPath::Transaction
         } else if may_queue
             && has_company
@@ -169,17 +195,23 @@ impl Connection {
                 .is_some_and(|it| self.route.guard.coordinator.is_single_owner(&it))
     }
 
-    /// The number of the next commands and their order, if at least two write the same key and may start.
+    /// The number of the next commands, if at least two write the same key, no command in flight uses it, and they are not
+    /// better part of a run.
     #[inline]
-    fn writes_of_one_key(&self, access: AccessSet) -> Option<(usize, Order)> {
+    fn writes_of_one_key(&self, access: AccessSet) -> Option<usize> {
         let (.., calls) = changes_of_one_key(&self.pending)?;
         let count = calls.take(self.window.available()).count();
         if count < 2 || !self.window.admits(access) {
             return None;
         }
-        let orders = self.pending.iter().take(count).map(|it| self.order_of(it));
-        let order = orders.fold(Order::Free, Order::and);
-        (!self.window.holds_up(order)).then_some((count, order))
+        let has_neighbours = count < self.pending.len() || self.window.holds_up(Order::Always);
+        let merges = |index: usize| {
+            let (last, next) = (&self.pending[index - 1], &self.pending[index]);
+            matches!(last.order, Order::Run(_))
+                && last.order == next.order
+                && last.step.merges_with(&next.step)
+        };
+        (!has_neighbours || !(1..count).all(merges)).then_some(count)
     }
 
     /// The number of the next commands, if at least two are MGETs that may start together.
@@ -187,7 +219,7 @@ impl Connection {
     fn multi_gets(&self) -> Option<usize> {
         let keys_of = |next: &PendingCommand| match &next.step {
             Step::Each(_, Keys::Get(names), _) if next.span.is_none() => Some(names.len())
-                .filter(|keys| *keys <= CONCURRENT_MAX && self.order_of(next) == Order::Free),
+                .filter(|keys| *keys <= CONCURRENT_MAX && next.order == Order::Free),
             _ => None,
         };
         if self.pending.front().and_then(keys_of).is_none() || !self.window.admits(AccessSet::Many)

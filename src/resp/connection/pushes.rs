@@ -10,12 +10,13 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 use super::{Connection, Event, PendingCommand};
-use crate::resp::commands::table::CommandId;
 use crate::{
     coordinator::Unavailable,
     frontend::Reservation,
     resp::{
-        execute::{blocking::Blocked, errors::refused, requests::Requests, step::Step},
+        execute::{
+            access_set::Order, blocking::Blocked, errors::refused, requests::Requests, step::Step,
+        },
         wire::reply::{Protocol, Reply},
     },
     telemetry::traces::Span,
@@ -25,7 +26,7 @@ impl PendingCommand {
     const fn of(step: Step, protocol: Protocol) -> Self {
         Self {
             step,
-            command: CommandId::NONE,
+            order: Order::Free,
             span: None,
             protocol,
             reads_locally: false,

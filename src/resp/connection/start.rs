@@ -37,13 +37,15 @@ impl Connection {
                 self.start_together(choice, context);
                 self.push_replies()
             }
-            path if matches!(path, CommandPath::Batch(_)) || choice.blocker.is_some() => {
+            path if matches!(path, CommandPath::Batch(_) | CommandPath::Run(_))
+                || choice.blocker.is_some() =>
+            {
                 let next = self.pending.pop_front()?;
                 let place = self
                     .window
                     .enter(choice.access, next.protocol, next.reservation);
                 self.window.note_order(choice.order);
-                self.enqueue(place, next.step, next.span, choice);
+                self.enqueue(place, next.step, next.span, next.protocol, choice);
                 None
             }
             _ => self.start_one(choice, context),

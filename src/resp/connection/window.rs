@@ -2,7 +2,7 @@
 //!
 //! Commands on different keys run concurrently. Of two commands on the same key, the second one waits for the first one
 //! if either of them is a write. A GET thus returns what an earlier SET of the same pipeline has stored. A write also
-//! waits for earlier writes that use another command (see `Order`).
+//! waits for earlier writes, unless it joins their run (see `Order`).
 
 use std::{
     collections::VecDeque,

@@ -1,6 +1,11 @@
 //! Which commands of a pipeline must wait for each other.
 
-use crate::resp::commands::table::CommandId;
+/// The kind of the writes in a *run*. They start together, and become visible in their order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(in crate::resp) enum RunKind {
+    Set,
+    Update,
+}
 
 /// Which earlier commands on other keys a command must not overtake.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -8,8 +13,8 @@ pub(in crate::resp) enum Order {
     /// It neither waits for them nor holds them up.
     #[default]
     Free,
-    /// It is concurrent only with writes that use the same command.
-    RunOf(CommandId),
+    /// It can join a run of this kind, and waits for all other writes.
+    Run(RunKind),
     Always,
 }
 
@@ -17,15 +22,6 @@ impl Order {
     /// Whether a command must wait for an earlier one.
     pub(in crate::resp) fn follows(self, earlier: Self) -> bool {
         self != Self::Free && earlier != Self::Free && (self != earlier || self == Self::Always)
-    }
-
-    /// The order of two commands that are executed together.
-    pub(in crate::resp) fn and(self, other: Self) -> Self {
-        match self {
-            Self::Free => other,
-            _ if other.follows(self) => Self::Always,
-            _ => self,
-        }
     }
 }
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::join_all;
 
 use super::{
-    errors::{is_leased, refused},
+    errors::refused,
     reply_order::ReplyPlace,
     requests::{Form, Requests, removal, was_present},
     step::Step,
@@ -66,17 +66,17 @@ impl Requests {
         let mut results = match self
             .route
             .guard
-            .set_batch(Api::Resp, self.arrived, &sets)
+            .set_batch(Api::Resp, self.arrived, &sets, false)
             .await
         {
             Some(results) => results,
             None => Box::pin(self.set_each(sets.clone())).await,
         };
-        if results.iter().any(|it| it.as_ref().is_err_and(is_leased)) {
+        if results.iter().any(|it| it.as_ref().is_err_and(|it| self.may_repeat(it))) {
             let repeats = results
                 .iter_mut()
                 .zip(sets)
-                .filter(|it| it.0.as_ref().is_err_and(is_leased));
+                .filter(|it| it.0.as_ref().is_err_and(|it| self.may_repeat(it)));
             join_all(repeats.map(async |(result, Set { key, value, ttl })| {
                 *result = self
                     .ask_after_lease(key, Command::Set { value, ttl }, Detail::ResultOnly)
@@ -138,7 +138,7 @@ impl Requests {
         let mut results = self
             .route
             .guard
-            .update_batch(self.arrived, &keys, updates)
+            .update_batch(self.arrived, &keys, updates, false)
             .await
             .unwrap_or_default()
             .into_iter();
@@ -147,7 +147,7 @@ impl Requests {
             replies.push(
                 match results
                     .next()
-                    .filter(|it| !it.as_ref().is_err_and(is_leased))
+                    .filter(|it| !it.as_ref().is_err_and(|it| self.may_repeat(it)))
                 {
                     Some(Ok(done)) if function.is_none() => Reply::flag(was_present(&done)),
                     Some(Ok(done)) => self.reply_of_update(done, None),

@@ -1,14 +1,17 @@
 //! Commands on several keys: MGET, MSET, DEL and EXISTS.
 //!
 //! MSET and DEL are transactions, unless `server.resp.isolation` is `per_key`. Otherwise each key is a separate request, and
-//! reads form batches. The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. If a
-//! transaction may have run between the reads of an MGET or EXISTS, the node checks their versions again.
+//! reads form batches. The requests are executed in groups of `CONCURRENT_MAX`, one group after the other. Each group has its own deadline. `snapshot`
+//! ensures that an MGET or EXISTS shows one moment.
 
-use std::{collections::HashMap, sync::atomic::Ordering, time::Duration};
+mod snapshot;
+
+use std::{collections::HashMap, sync::atomic::Ordering};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
 
+use self::snapshot::Snapshot;
 use super::{
     errors::{is_unavailable, is_unknown, refused},
     requests::{Form, Requests, Route, checked, key_of},
@@ -18,40 +21,21 @@ use crate::{
     config::Isolation,
     coordinator::{Command, CommandResult, Degrade, Detail, RequestOptions, Ttl},
     frontend::{ApiError, transit::SMALL_BYTES},
-    key::{Database, Key},
+    key::Database,
     resp::{
         commands::{
             command::Keys,
             entry::{Caller, value_of},
         },
-        execute::transaction_limits::ATOMIC_KEYS_MAX,
         wire::reply::{OK, Reply, RestOfValues},
     },
-    telemetry::{Api, Op},
-    version::Version,
+    telemetry::Api,
 };
 
-/// Reads that take longer are checked again. Owners report a transaction for twice as long.
-const UNCHECKED_TIME_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of requests that a command executes concurrently.
 pub(in crate::resp) const CONCURRENT_MAX: usize = 64;
 
 type Outcome = Result<CommandResult, ApiError>;
-
-/// What the reads of one command have found, in the order of its keys.
-#[derive(Default)]
-struct Snapshot {
-    /// The newest version of each key, and whether it has a value.
-    states: Vec<(Option<Version>, bool)>,
-    is_near_transaction: bool,
-}
-
-impl Snapshot {
-    fn add(&mut self, done: &CommandResult) {
-        self.states.push((done.version, done.found));
-        self.is_near_transaction |= done.is_near_transaction;
-    }
-}
 
 impl Route {
     /// The commands of a transaction that executes MGET, MSET, DEL or EXISTS.
@@ -144,21 +128,27 @@ impl Requests {
         }
     }
 
-    /// Executes a command as a transaction, or as one for each `ATOMIC_KEYS_MAX` keys.
+    /// Executes MSET or DEL as a transaction. Beyond the limit of keys, refuses MSET, and executes DEL as several transactions.
     async fn transact_in_atomic_parts(
         &self,
         database: Database,
         keys: &Keys,
         caller: Caller,
     ) -> Reply {
+        let budget = &self.route.port.key_budget;
+        if let Keys::Set(pairs) = keys
+            && let Err(fault) = budget.check(pairs.len())
+        {
+            return fault.into();
+        }
         let mut items = match self.route.items_of(database, keys) {
             Ok(items) => items.into_iter(),
             Err(refusal) => return refused(&refusal),
         };
         let (count, mut replies) = (items.len(), Vec::new());
         while items.len() > 0 {
-            let part =
-                ClientTransaction::of_items(items.by_ref().take(ATOMIC_KEYS_MAX).collect(), caller);
+            let part = items.by_ref().take(budget.keys_max()).collect();
+            let part = ClientTransaction::of_items(part, caller);
             match self.with_new_deadline().transact(part).await {
                 Reply::Array(more) => replies.extend(more),
                 Reply::Error(first) if !replies.is_empty() => {
@@ -178,61 +168,9 @@ impl Requests {
         }
     }
 
-    /// If reads may have seen a part of a transaction, returns the reply of a transaction that reads the keys instead.
-    async fn correct(
-        &self,
-        database: Database,
-        keys: Keys,
-        snapshot: Snapshot,
-        caller: Caller,
-    ) -> Option<Reply> {
-        let guard = &self.route.guard;
-        if !snapshot.is_near_transaction
-            && guard.clock.monotonic() < self.arrived + UNCHECKED_TIME_MAX
-        {
-            return None;
-        }
-        let items = self.route.items_of(database, &keys).ok()?;
-        let read = items
-            .iter()
-            .zip(snapshot.states)
-            .filter_map(|(item, state)| match item {
-                Item::Plain(key, ..) => Some((key.clone(), state)),
-                _ => None,
-            });
-        let (read, states): (Vec<Key>, Vec<_>) = read.unzip();
-        let mut is_unchanged = true;
-        for (keys, states) in read
-            .chunks(CONCURRENT_MAX)
-            .zip(states.chunks(CONCURRENT_MAX))
-        {
-            let deadline = self.with_new_deadline().deadline(Op::Get).ok()?;
-            is_unchanged = is_unchanged
-                && guard
-                    .coordinator
-                    .transactions
-                    .are_unchanged(keys, states, deadline)
-                    .await;
-        }
-        if is_unchanged {
-            return None;
-        }
-        Some(
-            match Box::pin(
-                self.with_new_deadline()
-                    .transact(ClientTransaction::of_items(items, caller)),
-            )
-            .await
-            {
-                Reply::Array(replies) => reply_of(&keys, replies),
-                failed => failed,
-            },
-        )
-    }
-
     async fn count_existing(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
         let detail = Self::detail_for(names.len());
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = Snapshot::new(self);
         for some in names.chunks(CONCURRENT_MAX) {
             for outcome in self
                 .with_new_deadline()
@@ -245,13 +183,7 @@ impl Requests {
                 }
             }
         }
-        let count = Reply::count(
-            snapshot
-                .states
-                .iter()
-                .filter(|(_, has_value)| *has_value)
-                .count(),
-        );
+        let count = Reply::count(snapshot.found());
         match detail {
             Detail::WithTransactions => self
                 .correct(database, Keys::Exist(names), snapshot, caller)
@@ -290,7 +222,7 @@ impl Requests {
     /// Like [`Self::get_many`], but reserves no memory for the reply.
     async fn get_unreserved(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
         let (count, detail) = (names.len(), Self::detail_for(names.len()));
-        let mut snapshot = Snapshot::default();
+        let mut snapshot = Snapshot::new(self);
         let values = match self
             .read_values(database, &names, detail, &mut snapshot)
             .await
@@ -324,7 +256,7 @@ impl Requests {
                 rest.database,
                 names,
                 Detail::ResultOnly,
-                &mut Snapshot::default(),
+                &mut Snapshot::new(self),
             )
             .await?;
         rest.names.drain(..values.len());
@@ -348,7 +280,7 @@ impl Requests {
     ) -> Result<Vec<Reply>, ApiError> {
         let guard = &self.route.guard;
         let (mut values, mut bytes) = (Vec::with_capacity(names.len().min(CONCURRENT_MAX)), 0);
-        snapshot.states.reserve(values.capacity());
+        snapshot.reserve(values.capacity());
         for some in names.chunks(CONCURRENT_MAX) {
             if bytes > guard.limits.max_batch_bytes {
                 break;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::{
-    access_set::{AccessSet, Order},
+    access_set::{AccessSet, Order, RunKind},
     blocking::Blocked,
     errors::refused,
     requests::{Form, Requests, update_of},
@@ -14,14 +14,13 @@ use crate::{
     clock::BoxFuture,
     config::Isolation,
     coordinator::Command,
-    frontend::ApiError,
+    frontend::{ApiError, RequestGuard},
     key::{Database, Key},
     resp::{
         commands::{
             call::{Call, KeyFunction, split_replies},
             command::{ChannelCommand, Keys, Question},
             entry::Caller,
-            table::CommandId,
         },
         push::tracking::Tracked,
         wire::{
@@ -94,20 +93,58 @@ impl Step {
         }
     }
 
-    /// The place of this step among the writes of a pipeline. `command` is its command.
-    pub(in crate::resp) fn order(&self, command: CommandId, isolation: Isolation) -> Order {
-        match (isolation, self) {
-            (Isolation::PerKey, _) | (_, Self::Answer(_)) => Order::Free,
-            (_, Self::Tracked(tracked)) => tracked.0.order(command, isolation),
-            (_, Self::Muted(step)) => step.order(command, isolation),
-            (Isolation::Strict, _) | (_, Self::Transaction(_)) => Order::Always,
-            (_, Self::Plain(_, plain, _)) if plain.op().is_write() => Order::RunOf(command),
-            (_, Self::Call(_, call, _)) if call.is_write && !call.is_expiry() => {
-                Order::RunOf(command)
-            }
-            (_, Self::Delete(_)) => Order::RunOf(command),
+    /// The place of this step among the writes of a pipeline.
+    #[inline]
+    pub(in crate::resp) fn order(&self, guard: &RequestGuard) -> Order {
+        let is_write = match (guard.limits.isolation, self.unwrapped()) {
+            (Isolation::PerKey, _) | (_, Self::Answer(_)) => false,
+            (Isolation::Strict, _) => return Order::Always,
+            (_, Self::Transaction(_) | Self::Delete(_)) => true,
+            (_, Self::Plain(_, command, _)) => command.op().is_write(),
+            (_, Self::Call(_, call, _)) => call.is_write,
             // All other writes wait for each command on a key anyway.
-            _ => Order::Free,
+            _ => false,
+        };
+        match self {
+            _ if !is_write => Order::Free,
+            Self::Plain(_, Command::Set { value, .. }, _) if guard.is_small(value) => {
+                Order::Run(RunKind::Set)
+            }
+            Self::Delete(_) => Order::Run(RunKind::Update),
+            Self::Call(.., caller) if !caller.has_events => Order::Run(RunKind::Update),
+            _ => Order::Always,
+        }
+    }
+
+    /// The command without its tracking and muting.
+    #[inline]
+    fn unwrapped(&self) -> &Self {
+        let mut step = self;
+        loop {
+            step = match step {
+                Self::Tracked(tracked) => &tracked.0,
+                Self::Muted(muted) => muted,
+                _ => return step,
+            };
+        }
+    }
+
+    /// Whether a run executes this step and the next one as one update. Their replies are short, so they fit into it.
+    #[inline]
+    pub(in crate::resp) fn merges_with(&self, next: &Self) -> bool {
+        let has_short_reply = |call: &Call| {
+            call.is_expiry()
+                || call.usually_changes() && !call.command().get(0).eq_ignore_ascii_case(b"set")
+        };
+        match (self, next) {
+            (Self::Call(key, call, caller), Self::Call(next_key, next_call, next_caller)) => {
+                key.hash() == next_key.hash()
+                    && key == next_key
+                    && caller.protocol == next_caller.protocol
+                    && has_short_reply(call)
+                    && has_short_reply(next_call)
+            }
+            _ => false,
         }
     }
 

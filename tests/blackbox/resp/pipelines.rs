@@ -212,3 +212,24 @@ async fn commands_on_one_key_keep_their_order_while_others_overtake_them() {
     }
     connection.expect(sent, expected).await;
 }
+
+#[tokio::test]
+async fn each_write_of_a_run_has_its_own_reply() {
+    for nodes in [3, 5] {
+        let cluster = Cluster::start(nodes, Options::default()).await;
+        let mut connection = Connection::to(&cluster[0]).await;
+        let (mut sent, mut expected) = (String::new(), String::new());
+        for key in 0..100 {
+            // Commands that merge, one that changes nothing, and one that fails.
+            sent += &format!("INCRBY n{key} {key}\r\nINCR n{key}\r\nEXPIRE n{key} 600\r\n");
+            sent += &format!("DEL absent{key}\r\nHSET h{key} f v\r\nINCR h{key}\r\n");
+            expected += &format!(":{key}\r\n:{}\r\n:1\r\n:0\r\n:1\r\n", key + 1);
+            expected += "-WRONGTYPE Operation against a key holding the wrong kind of value\r\n";
+        }
+        for key in 0..100 {
+            sent += &format!("DEL n{key}\r\n");
+            expected += ":1\r\n";
+        }
+        connection.expect(sent, expected).await;
+    }
+}

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{Replica, read_reply};
 use crate::{
+    clock::Now,
     key::Key,
     operation::{Failure, KeyRead, Projection, ReadReply},
 };
@@ -13,10 +14,10 @@ impl Replica {
         &self,
         reads: &[KeyRead],
         avoids_transactions: bool,
-        wall_millis: u64,
+        now: Now,
     ) -> Vec<ReadReply> {
         let snapshot = self.snapshot.load();
-        let now_millis = self.clock.now(wall_millis).millis();
+        let now_millis = self.clock.now(now.wall_millis).millis();
         let mut replies = Vec::with_capacity(reads.len());
         snapshot.prefetch(reads.iter().map(|read| read.slot));
         self.store.read_all(
@@ -28,6 +29,9 @@ impl Replica {
                 replies.push(match vote {
                     None => ReadReply::Failed(Failure::WrongConfig),
                     Some(vote) if avoids_transactions && (!vote.is_full || is_near_transaction) => {
+                        ReadReply::Failed(Failure::Leased)
+                    }
+                    Some(_) if self.chains.hides(&read.key, now.monotonic) => {
                         ReadReply::Failed(Failure::Leased)
                     }
                     Some(vote) => read_reply(found, read.projection, vote),

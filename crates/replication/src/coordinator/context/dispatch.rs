@@ -112,6 +112,20 @@ impl<'a> Dispatch<'a> {
         self.groups[place].1.push(operation);
     }
 
+    /// Like [`Self::add`], but the operations for an owner stay in their order. The first one decides whether they are awaited.
+    #[inline]
+    pub(in crate::coordinator) fn add_in_order(
+        &mut self,
+        owner: NodeId,
+        is_awaited: bool,
+        operation: Operation,
+    ) {
+        match self.groups.iter_mut().find(|it| it.0.0 == owner) {
+            Some((_, operations)) => operations.push(operation),
+            None => self.add(owner, is_awaited, operation),
+        }
+    }
+
     pub(in crate::coordinator) fn send(mut self, handle: &ExchangeHandle<'_>) {
         let CoordinatorContext {
             own,

@@ -25,6 +25,8 @@ pub(in crate::coordinator) struct ReadBatch {
     pub(in crate::coordinator) hedge_due: bool,
     /// Whether an owner has answered [`Failure::Leased`].
     pub(in crate::coordinator) has_leased: bool,
+    /// Whether this node has read its own copies of all keys at one instant, before it asked any peer.
+    pub(in crate::coordinator) has_own_copies: bool,
     /// The part of `places` that each operation asks for. The position byte of a token is an index into this list. It fits,
     /// because each owner is asked at most once for each key.
     operations: SmallVec<[Range<u8>; 8]>,
@@ -39,6 +41,7 @@ impl ReadBatch {
             wanting: 0,
             hedge_due: false,
             has_leased: false,
+            has_own_copies: false,
             operations: SmallVec::new(),
             places: SmallVec::new(),
         }
@@ -58,6 +61,12 @@ impl ReadBatch {
         self.places.extend_from_slice(places);
         self.operations.push(start..self.places.len() as u8);
         (self.operations.len() - 1) as u8
+    }
+
+    /// Whether the batch has read this node's copies, and at most one peer's, each with one operation for all keys.
+    pub(in crate::coordinator) fn has_one_operation_per_owner(&self) -> bool {
+        let operations = self.operations.len();
+        self.has_own_copies && operations <= 2 && self.places.len() == operations * self.reads.len()
     }
 
     /// Records the answer to an operation. If it has no answer for a key, the key's read counts the link as broken.

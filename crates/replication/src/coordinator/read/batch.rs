@@ -23,6 +23,7 @@ use crate::{
     key::{Key, Slot},
     operation::{BATCH_KEYS_MAX, KeyRead, Projection},
     ring::SlotConfiguration,
+    store,
     telemetry::{HedgeOutcome, Lookup, Op, OperationOutcome},
 };
 
@@ -47,6 +48,13 @@ impl Query<'_> {
     fn is_refused(&self, batch: &ReadBatch) -> bool {
         self.avoids_transactions && batch.has_leased
     }
+}
+
+/// The tallies of a batch in which no read waits any more.
+struct Tallies {
+    reads: Vec<(ReadTally, ReadOutcome)>,
+    /// See [`ReadBatch::has_one_operation_per_owner`].
+    has_one_operation_per_owner: bool,
 }
 
 /// Why a batch has no results.
@@ -78,6 +86,11 @@ impl Plans {
         let (slot, plan) = self.of_keys[index];
         (slot, &self.plans[usize::from(plan)])
     }
+}
+
+/// Makes [`store::Store::read_all`] read only the version of a key.
+const fn version_of(key: &Key) -> (&Key, bool) {
+    (key, true)
 }
 
 impl ReadCoordinator {
@@ -157,9 +170,37 @@ impl ReadCoordinator {
         let handle = self.begin_reads(query, &mut plans)?;
         loop {
             let is_expired = handle.wait().await == WakeReason::Expired;
-            if let Some(reads) = self.continue_reads(&handle, query, &plans, is_expired)? {
-                return Ok(self.results_of(query, reads, &plans));
+            if let Some(tallies) = self.continue_reads(&handle, query, &plans, is_expired)? {
+                let mut results = self.results_of(query, tallies.reads, &plans);
+                if query.options.detail == Detail::WithTransactions
+                    && tallies.has_one_operation_per_owner
+                {
+                    self.note_simultaneous(query.keys, &mut results);
+                }
+                return Ok(results);
             }
+        }
+    }
+
+    /// Sets [`CommandResult::is_simultaneous`] if this node's copies have the versions of all results. They had them before the
+    /// peer's read too, so a quorum had them at that instant.
+    fn note_simultaneous(&self, keys: &[Key], results: &mut [BatchedRead]) {
+        let now_millis = self.context.now_millis();
+        let done = || results.iter().flatten().flatten();
+        if !done().any(|it| it.is_recent(now_millis)) || done().count() < keys.len() {
+            return;
+        }
+        let (mut versions, mut is_same) = (done().map(|it| it.version), true);
+        (self.context.store).read_all(keys, version_of, now_millis, |_, found, _| {
+            let version = versions.next().flatten();
+            is_same &= match found {
+                store::Lookup::Hit(record) => version == Some(record.version),
+                store::Lookup::Miss(absence) => version == absence.known(),
+                store::Lookup::Intent(_) | store::Lookup::InDoubt => false,
+            };
+        });
+        for done in results.iter_mut().flatten().flatten() {
+            done.is_simultaneous = is_same;
         }
     }
 
@@ -281,14 +322,17 @@ impl ReadCoordinator {
         query: Query<'_>,
         plans: &Plans,
         is_expired: bool,
-    ) -> Result<Option<Vec<(ReadTally, ReadOutcome)>>, Unanswered> {
+    ) -> Result<Option<Tallies>, Unanswered> {
         let mut more = None;
         let step = handle.read_batch(|batch| {
             if !is_expired && query.is_refused(batch) {
                 return Err(Unanswered::NearTransaction);
             }
             if is_expired || batch.open + batch.wanting == 0 {
-                return Ok(Some(std::mem::take(&mut batch.reads)));
+                return Ok(Some(Tallies {
+                    has_one_operation_per_owner: batch.has_one_operation_per_owner(),
+                    reads: std::mem::take(&mut batch.reads),
+                }));
             }
             if std::mem::take(&mut batch.hedge_due) {
                 self.hedge_reads(batch);

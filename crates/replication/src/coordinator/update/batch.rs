@@ -1,6 +1,8 @@
 //! Updates of different keys that this node proposes together, without a queue and a task for each key. An update that needs
 //! more continues on its own.
 
+mod chain;
+
 use std::slice;
 
 use futures_util::future::{join, join_all};
@@ -58,18 +60,35 @@ struct Sorted<'a> {
 impl UpdateCoordinator {
     /// Executes at most `BATCH_KEYS_MAX` updates of different keys, which keep their expiries. Returns their results in order.
     /// If the future is dropped, any of them may still be applied.
+    ///
+    /// With `is_chain`, they become visible in their order. Only the first ones may then have a result. The others have had no
+    /// effect.
     pub async fn update_batch(
         &self,
         keys: &[Key],
         updates: impl Iterator<Item = (Condition, Change)>,
-        options: RequestOptions,
+        is_chain: bool,
+        mut options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
+        let mut updates = Vec::from_iter(
+            updates.map(|what| options.queued(self.update_of(what, Ttl::Keep(None)))),
+        );
+        let bytes = updates.iter().map(|it| it.update.payload_bytes()).sum();
+        let mut permit = self.context.try_admit_bytes(bytes);
+        if permit.is_err() {
+            permit = Box::pin(self.context.await_links_for(bytes, &mut options)).await;
+            updates = Vec::from_iter(updates.into_iter().map(|it| options.queued(it.update)));
+        }
+        if let Err(refusal) = permit {
+            return vec![Err(refusal.into()); keys.len()];
+        }
+        let outcomes = match is_chain {
+            true => self.update_chain(keys, updates, options).await,
+            false => self.update_together(keys, updates, options).await,
+        };
+        let keys = &keys[..outcomes.len()];
         keys.iter()
             .for_each(|key| self.context.note_request(key, options.deadline));
-        let updates = updates
-            .map(|what| options.queued(self.update_of(what, Ttl::Keep(None))))
-            .collect();
-        let outcomes = self.update_together(keys, updates, options).await;
         let errors = outcomes.iter().filter_map(|it| it.as_ref().err());
         let failed = errors
             .inspect(|it| {
@@ -111,20 +130,21 @@ impl UpdateCoordinator {
             keys.len() <= BATCH_KEYS_MAX,
             "more keys than a token can number"
         );
-        let options = RequestOptions::quorum(options.arrived, options.for_update().deadline);
+        let options = self.options_of_batch(options);
+        let _open = self.context.flow.confirmations.open_writes();
         let Sorted {
             proposed,
             accepts,
             unchanged,
             queued,
-        } = self.sort(keys, updates, options);
+        } = self.sort(keys, updates, false, options);
         let proposals = self.complete_proposals(keys, proposed, &accepts, options);
         let mut outcomes = if unchanged.is_empty() && queued.is_empty() {
             proposals.await
         } else {
             let others = join(
                 self.confirm_unchanged(keys, unchanged, options),
-                self.queue_each(keys, queued),
+                self.queue_each(keys, queued, options),
             );
             let (mut outcomes, (confirmed, queued)) = join(proposals, Box::pin(others)).await;
             outcomes.extend(confirmed.into_iter().chain(queued));
@@ -134,11 +154,19 @@ impl UpdateCoordinator {
         outcomes.into_iter().map(|it| it.1).collect()
     }
 
-    /// Executes each update on this node's copy if it may be proposed.
+    fn options_of_batch(&self, options: RequestOptions) -> RequestOptions {
+        RequestOptions {
+            awaits_outcome: self.context.outcome_deadline(options).is_some(),
+            ..RequestOptions::quorum(options.arrived, options.for_update().deadline)
+        }
+    }
+
+    /// Executes each update on this node's copy if it may be proposed. With `is_chain`, stops after the first one that may not.
     fn sort<'a>(
         &'a self,
         keys: &'a [Key],
         updates: Vec<QueuedUpdate>,
+        is_chain: bool,
         options: RequestOptions,
     ) -> Sorted<'a> {
         let mut sorted = Sorted {
@@ -168,6 +196,9 @@ impl UpdateCoordinator {
                     self.execute_on_copy(&mut sorted, index, key, queued, placement, open)
                 }
                 None => sorted.queued.push((index, queued)),
+            }
+            if is_chain && !sorted.queued.is_empty() {
+                break;
             }
         }
         self.context
@@ -263,7 +294,7 @@ impl UpdateCoordinator {
                 Box::pin(join_all(
                     open_ones
                         .into_iter()
-                        .map(|it| self.continue_request(&keys[it.index], it)),
+                        .map(|it| self.continue_request(&keys[it.index], it, options)),
                 ))
                 .await,
             );
@@ -272,17 +303,26 @@ impl UpdateCoordinator {
     }
 
     /// Completes an update whose proposal has failed.
-    async fn continue_request(&self, key: &Key, mut proposed: Proposed<'_>) -> (usize, Outcome) {
+    async fn continue_request(
+        &self,
+        key: &Key,
+        mut proposed: Proposed<'_>,
+        options: RequestOptions,
+    ) -> (usize, Outcome) {
+        let until = self.context.outcome_deadline(options);
+        proposed.request.outcome_deadline = until;
         self.context.metrics.update_retries.inc();
         self.note_contended(key);
         self.execute_or_delegate(key, slice::from_mut(&mut proposed.request), None)
+            .await;
+        self.decide_outcome(key, &mut proposed.request, || true, None)
             .await;
         let (index, again) = (proposed.index, proposed.request.updates.pop());
         match (proposed.end(), again) {
             (Err(error), Some(queued))
                 if error == UpdateError::NotApplied(NotUpdated::Leased).into() =>
             {
-                (index, self.queue_update(key, queued, None).await)
+                (index, self.queue_until(key, queued, until, None).await)
             }
             (outcome, _) => (index, outcome),
         }
@@ -297,6 +337,18 @@ impl UpdateCoordinator {
         if unchanged.is_empty() {
             return Vec::new();
         }
+        let (mut outcomes, outdated) = self.check_unchanged(keys, unchanged, options).await;
+        outcomes.extend(self.queue_each(keys, outdated, options).await);
+        outcomes
+    }
+
+    /// Returns the outcomes of the updates whose copies a quorum confirms, and the other updates.
+    async fn check_unchanged(
+        &self,
+        keys: &[Key],
+        unchanged: Vec<Unchanged>,
+        options: RequestOptions,
+    ) -> (Vec<(usize, Outcome)>, Vec<(usize, QueuedUpdate)>) {
         let read_keys = Vec::from_iter(unchanged.iter().map(|it| keys[it.index].clone()));
         let reads = self
             .reads
@@ -315,17 +367,19 @@ impl UpdateCoordinator {
                 false => outdated.push((it.index, it.queued)),
             }
         }
-        outcomes.extend(self.queue_each(keys, outdated).await);
-        outcomes
+        (outcomes, outdated)
     }
 
     async fn queue_each(
         &self,
         keys: &[Key],
         updates: Vec<(usize, QueuedUpdate)>,
+        options: RequestOptions,
     ) -> Vec<(usize, Outcome)> {
+        let until = self.context.outcome_deadline(options);
         join_all(updates.into_iter().map(|(index, queued)| async move {
-            (index, self.queue_update(&keys[index], queued, None).await)
+            let outcome = self.queue_until(&keys[index], queued, until, None);
+            (index, outcome.await)
         }))
         .await
     }

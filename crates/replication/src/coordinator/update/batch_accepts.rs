@@ -17,11 +17,11 @@ use crate::{
 };
 
 impl Accept {
-    fn write(&self, is_own: bool) -> Kind {
+    fn write(&self, is_own: bool, origin: Origin) -> Kind {
         Kind::Write {
             key: self.key.clone(),
             record: self.record.clone(),
-            origin: Origin::Update,
+            origin,
             substitute: self.substitute.as_ref().filter(|_| !is_own).cloned(),
             receipts: self.receipts.clone(),
             base: self.base.filter(|_| !is_own).map(Box::new),
@@ -32,31 +32,44 @@ impl Accept {
 impl UpdateCoordinator {
     /// Runs at most [`BATCH_KEYS_MAX`] accept rounds, and returns their results in order. Returns none if nothing was sent. The
     /// first poll sends all operations.
-    pub(in crate::coordinator) async fn accept_together(
+    pub(in crate::coordinator) fn accept_together(
         &self,
         accepts: &[Accept],
+        options: RequestOptions,
+    ) -> impl Future<Output = Vec<AttemptResult>> {
+        self.accept_batch(accepts, false, options)
+    }
+
+    /// Like [`Self::accept_together`]. With `is_chain`, a peer stores a proposal only if it has stored the previous one.
+    pub(super) async fn accept_batch(
+        &self,
+        accepts: &[Accept],
+        is_chain: bool,
         options: RequestOptions,
     ) -> Vec<AttemptResult> {
         debug_assert!(
             accepts.len() <= BATCH_KEYS_MAX,
             "more keys than a token can number"
         );
-        let Some(handle) = self.begin_accepts(accepts, options) else {
+        let Some(handle) = self.begin_accepts(accepts, is_chain, options) else {
             return Vec::new();
         };
         loop {
-            handle.wait().await;
+            if handle.wait().await == WakeReason::Expired {
+                Box::pin(self.context.await_late_replies(&handle, options)).await;
+            }
             let mut own = None;
             let results = handle.write_batch(|batch| {
                 batch.release(|index, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
-                        Dispatch::new(&self.context, accepts.len(), options.deadline)
+                        let deadline = self.context.own_copy_deadline(options);
+                        Dispatch::new(&self.context, accepts.len(), deadline)
                     });
                     let operation = dispatch.operation(
                         place,
                         write.slot,
                         write.configuration.id(),
-                        accepts[index].write(true),
+                        accepts[index].write(true, Origin::Update),
                     );
                     dispatch.add(self.context.own, true, operation);
                 });
@@ -77,6 +90,7 @@ impl UpdateCoordinator {
     fn begin_accepts(
         &self,
         accepts: &[Accept],
+        is_chain: bool,
         options: RequestOptions,
     ) -> Option<ExchangeHandle<'_>> {
         let mut dispatch = Dispatch::new(&self.context, accepts.len(), options.deadline);
@@ -94,6 +108,10 @@ impl UpdateCoordinator {
             );
             dispatch.address(placement, preference.first(requirement.required));
             patience.get_or_insert_with(|| preference.patience());
+            let origin = match is_chain && index > 0 {
+                true => Origin::Chained,
+                false => Origin::Update,
+            };
             for (position, owner) in (0u8..).zip(placement.configuration.owners()) {
                 let is_own = owner.node_id == self.context.own;
                 if !(is_own && accept.base.is_some()) {
@@ -101,9 +119,13 @@ impl UpdateCoordinator {
                         batch_position(index, position),
                         placement.slot,
                         id,
-                        accept.write(is_own),
+                        accept.write(is_own, origin),
                     );
-                    dispatch.add(owner.node_id, awaited.contains(position), operation);
+                    let is_awaited = awaited.contains(position);
+                    match is_chain {
+                        true => dispatch.add_in_order(owner.node_id, is_awaited, operation),
+                        false => dispatch.add(owner.node_id, is_awaited, operation),
+                    }
                 }
             }
             writes.push(WriteExchange {

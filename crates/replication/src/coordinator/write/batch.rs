@@ -1,5 +1,7 @@
 //! Batches of Sets. If a Set needs another attempt, it is retried individually.
 
+mod chain;
+
 use std::{sync::atomic::Ordering, time::Duration};
 
 use futures_util::future::join_all;
@@ -8,7 +10,10 @@ use crate::{
     clock::Monotonic,
     coordinator::{
         BATCH_KEYS_MAX,
-        context::{dispatch::Dispatch, recorder::Recorder, write_attempts::AttemptResult},
+        context::{
+            chain::can_share_chain, dispatch::Dispatch, recorder::Recorder,
+            write_attempts::AttemptResult,
+        },
         exchange::{
             Exchange, Hinting, WriteBatch, WriteExchange, batch_position,
             in_flight::ExchangeHandle,
@@ -25,6 +30,7 @@ use crate::{
     },
     key::Key,
     operation::{Kind, Origin, Projection},
+    replica::chains::PendingKeys,
     store::{Body, Record, Value},
     telemetry::{Op, OperationOutcome},
     version::Version,
@@ -166,20 +172,30 @@ impl WriteCoordinator {
     pub async fn set_batch(
         &self,
         sets: &[Set],
-        options: RequestOptions,
+        mut options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
         debug_assert!(
             sets.len() <= BATCH_KEYS_MAX,
             "more Sets than a token can number"
         );
+        let mut bytes = 0;
         for set in sets {
             self.context.note_request(&set.key, options.deadline);
+            bytes += set.value.size();
         }
+        let mut permit = self.context.try_admit_bytes(bytes);
+        if permit.is_err() {
+            permit = Box::pin(self.context.await_links_for(bytes, &mut options)).await;
+        }
+        if let Err(refusal) = permit {
+            return vec![Err(refusal.into()); sets.len()];
+        }
+        let _open = self.context.flow.confirmations.open_writes();
         let read = match self.writes_once(options) {
             true => Some(self.read_versions_of(sets, options).await),
             false => None,
         };
-        let (attempts, sent) = match self.begin_batch(sets, read, options) {
+        let (attempts, sent) = match self.begin_batch(sets, read, None, options) {
             Some((handle, sent)) => (
                 self.await_batch(&handle, read.is_some(), options).await,
                 sent,
@@ -190,23 +206,10 @@ impl WriteCoordinator {
             }
         };
         if attempts.len() == sets.len() && attempts.iter().all(FirstAttempt::is_done) {
-            let taken = self
-                .context
-                .clock
-                .monotonic()
-                .saturating_sub(options.arrived);
-            self.context
-                .count_many(Op::Set, OperationOutcome::Ok, attempts.len() as u64, taken);
-            let ended = attempts.into_iter().filter_map(|attempt| match attempt {
-                FirstAttempt::Ended(result) => Some(result),
-                FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
-            });
-            let results = Vec::from_iter(ended);
-            sets.iter()
-                .zip(&results)
-                .for_each(|(set, result)| self.context.note_result(&set.key, result));
-            return results;
+            return self.end_done(sets, attempts, options);
         }
+        // A Set that was not sent needs its own admission.
+        drop(permit);
         let mut attempts = attempts.into_iter();
         let attempts =
             (0..sets.len()).map(|index| (sent >> index & 1 == 1).then(|| attempts.next())?);
@@ -219,6 +222,31 @@ impl WriteCoordinator {
         if results.iter().any(Result::is_err) {
             self.pause_batching();
         }
+        results
+    }
+
+    /// Returns the results of Sets whose first attempts have all succeeded, and records their metrics.
+    fn end_done(
+        &self,
+        sets: &[Set],
+        attempts: Vec<FirstAttempt>,
+        options: RequestOptions,
+    ) -> Vec<Result<CommandResult, RequestError>> {
+        let taken = self
+            .context
+            .clock
+            .monotonic()
+            .saturating_sub(options.arrived);
+        self.context
+            .count_many(Op::Set, OperationOutcome::Ok, attempts.len() as u64, taken);
+        let ended = attempts.into_iter().filter_map(|attempt| match attempt {
+            FirstAttempt::Ended(result) => Some(result),
+            FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
+        });
+        let results = Vec::from_iter(ended);
+        sets.iter()
+            .zip(&results)
+            .for_each(|(set, result)| self.context.note_result(&set.key, result));
         results
     }
 
@@ -269,12 +297,15 @@ impl WriteCoordinator {
         options: RequestOptions,
     ) -> Vec<FirstAttempt> {
         loop {
-            let (woken, mut own) = (handle.wait().await, None);
+            let (mut woken, mut own) = (handle.wait().await, None);
+            if woken == WakeReason::Expired {
+                woken = Box::pin(self.context.await_late_replies(handle, options)).await;
+            }
             let attempts = handle.write_batch(|batch| {
                 let count = batch.writes.len();
                 batch.release(|_, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
-                        Dispatch::new(&self.context, count, options.deadline)
+                        Dispatch::new(&self.context, count, self.context.own_copy_deadline(options))
                     });
                     let kind = write_of(&write.key, &write.record, Origin::Valid);
                     let operation =
@@ -388,20 +419,26 @@ impl WriteCoordinator {
 
     /// Sends records to their owners, and returns which. If a slot has no owners yet or too few reachable ones, sends nothing
     /// and returns `None`. `read` has the Sets whose versions were read, and is `None` if Sets may be restamped.
+    ///
+    /// With `chain`, sends the first Sets, as far as they can form a chain.
     fn begin_batch(
         &self,
         sets: &[Set],
         read: Option<Selection>,
+        mut chain: Option<&mut PendingKeys<'_>>,
         options: RequestOptions,
     ) -> Option<(ExchangeHandle<'_>, Selection)> {
         let mut sent = 0;
         let mut dispatch = Dispatch::new(&self.context, sets.len(), options.deadline);
-        let mut writes = Vec::with_capacity(sets.len());
+        let mut writes = Vec::<WriteExchange>::with_capacity(sets.len());
         let snapshot = self.context.map.snapshot.load();
-        if read.is_none() {
+        if read.is_none() || chain.is_some() {
             snapshot.prefetch_owners(sets.iter().map(|set| snapshot.slot(&set.key)));
         }
         for (index, set) in sets.iter().enumerate() {
+            if chain.is_some() && writes.len() < index {
+                break;
+            }
             let slot = snapshot.slot(&set.key);
             let (id, configuration) = snapshot.identified_configuration(slot)?;
             let placement = Placement {
@@ -422,6 +459,15 @@ impl WriteCoordinator {
                 }
                 Some(_) => continue,
             };
+            let mut origin = on_newer.origin();
+            if let (Some(pending), Some(last)) = (&mut chain, writes.last()) {
+                if !can_share_chain(&last.configuration, configuration)
+                    || !pending.add(&last.key, last.record.version)
+                {
+                    break;
+                }
+                origin = Origin::Chained;
+            }
             sent |= 1 << index;
             let requirement = self.write_requirement(&placement, options);
             let preference = dispatch.preference(&placement);
@@ -440,10 +486,14 @@ impl WriteCoordinator {
                 if on_newer == OnNewer::Propose && owner.node_id == self.context.own {
                     continue;
                 }
-                let write = write_of(&set.key, &record, on_newer.origin());
+                let write = write_of(&set.key, &record, origin);
                 let operation =
                     dispatch.operation(batch_position(writes.len(), position), slot, id, write);
-                dispatch.add(owner.node_id, awaited.contains(position), operation);
+                let is_awaited = awaited.contains(position);
+                match chain {
+                    Some(_) => dispatch.add_in_order(owner.node_id, is_awaited, operation),
+                    None => dispatch.add(owner.node_id, is_awaited, operation),
+                }
             }
             writes.push(WriteExchange {
                 tally: self.context.write_tally(&placement, requirement, on_newer),
