@@ -179,6 +179,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         arrived: NOW.monotonic,
         deadline: NOW.monotonic + limits.request_timeout,
         update_grace_millis: 0,
+        awaits_outcome: false,
     };
     if let Ok(message) = M::decode(bytes.clone())
         && let Ok(request) = message.request(window, &limits)

@@ -30,7 +30,7 @@ pub use shard_cache_core::{
     collections, event, intent, key, operation, patch, proposal, protocol, quorum, ring, slot_set,
     store, survey, trace, tree, update, value, version,
 };
-use shard_cache_core::{pattern, scale, sync};
+use shard_cache_core::{pattern, receipts, scale, sync};
 pub use shard_cache_rdb as rdb;
 pub use shard_cache_replication::{
     cluster_map, context, coordinator, fetch, hints, keyspace, notifications, removal, repair,

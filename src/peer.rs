@@ -198,6 +198,9 @@ impl PeerParts {
             .inc_by(requests.sum());
         let asks_for_clock = batch.operations.is_empty();
         let (operations, is_addressee) = (batch.operations, batch.receiver == self.queries.boot());
+        if let Some(confirmed) = batch.confirmed.filter(|_| trusted && is_addressee) {
+            self.coordinator.note_confirmed(confirmed);
+        }
         if operations.len() > 1 && trusted {
             let readable = operations.iter().filter_map(|(_, it)| it.as_ref().ok());
             self.replica.prefetch(readable);

@@ -32,6 +32,8 @@ const BURSTS: u32 = 12;
 const COMMANDS: u32 = 4;
 /// A client disconnects if its command takes longer.
 const PATIENCE: Duration = Duration::from_secs(2);
+/// Replaces `PATIENCE` with `Load::awaits_outcomes`. It exceeds `server.limits.max_request_timeout`.
+const OUTCOME_PATIENCE: Duration = Duration::from_secs(40);
 /// Number of attempts of a command that ends a round.
 const TRIES: u32 = 4;
 /// Adds an element to both keys. It has no spaces, because they separate arguments.
@@ -191,7 +193,13 @@ impl<'a> Round<'a> {
                     refusal => refusal,
                 }
             };
-            let reply = cluster.request(node, PATIENCE, execution).await;
+            let awaits_outcome = cluster.options().load.awaits_outcomes;
+            let patience = match awaits_outcome {
+                true => OUTCOME_PATIENCE,
+                false => PATIENCE,
+            };
+            let began = cluster.world().now();
+            let reply = cluster.request(node, patience, execution).await;
             cluster
                 .world()
                 .note(|| format!("{text} at node-{node}: {reply:?}"));
@@ -199,7 +207,16 @@ impl<'a> Round<'a> {
                 Some(Reply::Error(error)) if !error.contains(MAY_BE_APPLIED) => {
                     Err(Failure::Refused)
                 }
-                Some(Reply::Error(_)) | None => Err(Failure::Unknown),
+                reply @ (Some(Reply::Error(_)) | None) => {
+                    if awaits_outcome {
+                        cluster.recorder().mark(Event::Broken {
+                            invariant: Invariant::OutcomeKnown,
+                            written_ns: Some(began),
+                            what: format!("{text} at node-{node}, sent at {began} ns: {reply:?}"),
+                        });
+                    }
+                    Err(Failure::Unknown)
+                }
                 Some(reply) => Ok(reply),
             }
         }

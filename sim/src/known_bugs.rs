@@ -98,6 +98,11 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
+    Case {
+        faults: &[Pause],
+        tracking_clients: 4,
+        ..case(PlantedBug::MessagesNotRepeated, 12, 30)
+    },
     drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
@@ -123,6 +128,7 @@ const LARGE_VALUES: &str = "large-values.yaml";
 const SHORT_LEASES: &str = "transactions-with-short-leases.yaml";
 const PROPOSALS: &str = "competing-proposals.yaml";
 const PROPOSED_TRANSACTIONS: &str = "proposed-transactions.yaml";
+const ORDERED_PIPELINES: &str = "ordered-pipelines.yaml";
 const OUTDATED_OWNER: &str = "copy-from-an-outdated-owner.yaml";
 
 /// The bugs that random faults rarely reveal, each with the file in `sim/scenarios` that does.
@@ -135,6 +141,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::BaseIgnored, PROPOSALS),
     (PlantedBug::TombstoneIgnored, PROPOSALS),
     (PlantedBug::ListIgnored, "missed-receipts.yaml"),
+    (PlantedBug::UnconfirmedForgotten, "awaited-outcomes.yaml"),
     (PlantedBug::ProposalPastPromise, PROPOSALS),
     (PlantedBug::StagedCounted, LARGE_VALUES),
     (PlantedBug::BallotReused, LARGE_VALUES),
@@ -145,7 +152,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::SuccessorIsFull, "unsynced-successor.yaml"),
     (PlantedBug::MarksNotCopied, OUTDATED_OWNER),
     (PlantedBug::OutdatedKept, OUTDATED_OWNER),
-    (PlantedBug::MissTrusted, "updates-in-a-full-cache.yaml"),
+    (PlantedBug::EvictionIgnored, "misses-in-a-full-cache.yaml"),
     (PlantedBug::IntentSuperseded, SHORT_LEASES),
     (PlantedBug::LockIgnored, SHORT_LEASES),
     (PlantedBug::LockTakenOver, SHORT_LEASES),
@@ -155,6 +162,9 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::RollbackUndecided, SHORT_LEASES),
     (PlantedBug::NoRestart, "abandoned-intents.yaml"),
     (PlantedBug::NoSecondRead, PROPOSED_TRANSACTIONS),
+    (PlantedBug::WritesUnordered, ORDERED_PIPELINES),
+    (PlantedBug::MgetUnchecked, ORDERED_PIPELINES),
+    (PlantedBug::FlushedInParts, PROPOSED_TRANSACTIONS),
     (PlantedBug::CommitUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),

@@ -365,6 +365,9 @@ pub struct Load {
     pub collections: u32,
     /// Pushes and pops per second on a list that is mostly empty. Runs in which nodes may evict omit them.
     pub queues: u32,
+    /// Whether the clients of `collections` and `queues` wait for each reply, and must learn its outcome. Use it only if no node
+    /// crashes, and each regains its quorum within 25 s.
+    pub awaits_outcomes: bool,
     /// Number of accounts: three counters that one or two Redis clients keep incrementing in transactions. Use them only if
     /// nodes neither evict nor lose unsynced writes.
     pub accounts: u16,
@@ -403,6 +406,7 @@ impl Default for Load {
             transactions: 0,
             collections: 0,
             queues: 0,
+            awaits_outcomes: false,
             accounts: 0,
             hot_key_clients: 0,
             local_reads: 0,

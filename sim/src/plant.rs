@@ -101,6 +101,8 @@ pub enum PlantedBug {
     UpdateRepeated,
     /// A receipt list travels without its receipts, so that a repeated request is applied again.
     ReceiptIgnored,
+    /// Owners ignore which receipts their origins have not confirmed yet, and forget all of them after four seconds.
+    UnconfirmedForgotten,
     /// A receipt list travels without its last plain write, so that this write is applied again.
     PlainForgotten,
     /// An owner confirms an accept round although it has promised a higher ballot.
@@ -127,6 +129,8 @@ pub enum PlantedBug {
     ChangesDropped,
     /// A node does not notice that a peer has begun a new session, and has thus forgotten the node's watches.
     SessionFrozen,
+    /// A node drops the messages that it could not deliver within a second, and their subscribers stay connected.
+    MessagesNotRepeated,
     /// A node keeps reading its own copies for a client that watches a key.
     WatchReadsLocally,
     /// An owner applies a patch to the value that it has, although the patch names another base.
@@ -153,8 +157,8 @@ pub enum PlantedBug {
     MarksNotCopied,
     /// A new owner keeps values whose tombstones its source has dropped.
     OutdatedKept,
-    /// If a read finds no value, the node reports a conditional update as not applied, and stores no tombstone.
-    MissTrusted,
+    /// In every other read, an owner's ghost counts as a copy of the value, so a value on only one owner is returned.
+    EvictionIgnored,
     /// An owner confirms an intent although it has a newer record.
     IntentSuperseded,
     /// An owner answers a read or a check of a locked key.
@@ -174,6 +178,12 @@ pub enum PlantedBug {
     NoRestart,
     /// A transaction that only reads does not check the versions of its keys.
     NoSecondRead,
+    /// The writes of a pipeline are concurrent.
+    WritesUnordered,
+    /// MGET reads each key separately.
+    MgetUnchecked,
+    /// The commands after a flush in a transaction are a transaction of their own.
+    FlushedInParts,
     /// A transaction commits although another node has aborted it.
     CommitUnconditional,
     /// Resolving an intent overwrites a write that has replaced the intent.
@@ -245,6 +255,7 @@ impl PlantedBug {
             | Self::CutoffClaimed
             | Self::ChangesDropped
             | Self::SessionFrozen
+            | Self::MessagesNotRepeated
             | Self::WatchReadsLocally
             | Self::PowerLossIgnored
             | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
@@ -269,7 +280,6 @@ impl PlantedBug {
             | Self::StagedCounted
             | Self::FetchStored
             | Self::CheckpointOutdated
-            | Self::MissTrusted
             | Self::RepliesNotStored
             | Self::WatchForgotten
             | Self::AbortedExecApplied => Invariant::Linearizable,
@@ -282,12 +292,16 @@ impl PlantedBug {
             | Self::RollbackUndecided
             | Self::NoRestart
             | Self::NoSecondRead
+            | Self::WritesUnordered
+            | Self::MgetUnchecked
+            | Self::FlushedInParts
             | Self::CommitUnconditional
             | Self::ResolveUnconditional
             | Self::DecisionLostWithCoordinator
             | Self::DecisionReusedEarly => Invariant::Serializable,
+            Self::UnconfirmedForgotten => Invariant::OutcomeKnown,
             Self::FlushForgotten => Invariant::FlushFinal,
-            Self::KeysLeftOut => Invariant::ScanComplete,
+            Self::KeysLeftOut | Self::EvictionIgnored => Invariant::ScanComplete,
         }
     }
 
@@ -325,7 +339,7 @@ impl PlantedBug {
 
     /// Whether only runs with little room for tombstones, ghosts or values can reveal the bug.
     pub fn needs_scarcity(self) -> bool {
-        (Self::FloorRaised..=Self::MissTrusted).contains(&self)
+        (Self::FloorRaised..=Self::EvictionIgnored).contains(&self)
     }
 
     /// Whether only runs with transactions can reveal the bug.

@@ -234,6 +234,8 @@ pub struct Window {
     pub deadline: Monotonic,
     /// See [`RequestOptions::update_grace_millis`].
     pub update_grace_millis: u32,
+    /// See [`RequestOptions::awaits_outcome`].
+    pub awaits_outcome: bool,
 }
 
 /// Validates a request. `consistency`, `degrade` and `explain` are the fields of the message.
@@ -263,6 +265,7 @@ pub(crate) fn request(
         arrived: window.arrived,
         deadline: window.deadline,
         update_grace_millis: window.update_grace_millis,
+        awaits_outcome: window.awaits_outcome,
         detail: if explain {
             Detail::Explained
         } else {

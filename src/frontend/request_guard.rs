@@ -135,7 +135,7 @@ impl RequestGuard {
         }
         if self.wal.is_behind()
             && outcome.is_ok()
-            && let Err(timeout) = Box::pin(self.await_disk(op, needed)).await
+            && let Err(timeout) = Box::pin(self.await_disk(api, op, needed)).await
         {
             outcome = Err(timeout.into());
         }
@@ -210,6 +210,7 @@ impl RequestGuard {
             arrived,
             deadline: self.deadline(arrived, None)?,
             update_grace_millis: self.update_grace_millis(None),
+            awaits_outcome: true,
             detail: Detail::ResultOnly,
         })
     }

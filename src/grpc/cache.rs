@@ -95,6 +95,7 @@ impl CacheApi {
             arrived,
             deadline: self.guard.deadline(arrived, timeout)?,
             update_grace_millis: self.guard.update_grace_millis(timeout),
+            awaits_outcome: timeout.is_none(),
         })
     }
 

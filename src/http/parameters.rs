@@ -122,6 +122,7 @@ impl KeyParameters {
             arrived,
             deadline: guard.deadline(arrived, self.timeout)?,
             update_grace_millis: guard.update_grace_millis(self.timeout),
+            awaits_outcome: self.timeout.is_none(),
             detail: Detail::ResultOnly,
         };
         match command {

@@ -3,14 +3,17 @@
 //! A key's list is a second Paxos register under the promises of its record. Each accept round stores a list that
 //! inherits from the highest one of its prepare round.
 
+mod retention;
 #[cfg(test)]
 mod tests;
 
 use bytes::Bytes;
 
+pub use self::retention::Retention;
 use crate::version::Version;
 
-/// How long owners keep receipts and notes, in milliseconds. They forget them earlier if they lack the memory.
+/// How long owners keep confirmed receipts and notes, in milliseconds. They forget them earlier if they lack the memory.
+/// [`Retention`] keeps unconfirmed ones longer.
 pub const RETENTION_MILLIS: u64 = 4_000;
 /// Maximum size of the replies in a receipt, in bytes. The origin executes a request with larger replies itself.
 pub const REPLIES_BYTES_MAX: usize = 64 * 1024;
@@ -143,10 +146,9 @@ impl ReceiptList {
         });
     }
 
-    /// Drops the receipts that are older than [`RETENTION_MILLIS`].
-    pub fn prune(&mut self) {
-        let now_millis = self.ballot.stamp.millis();
-        for old in (self.receipts).extract_if(.., |it| !is_recent(it.ballot, now_millis)) {
+    /// Drops the receipts that are older than [`Retention::kept_since`].
+    pub fn prune(&mut self, kept_since: u64) {
+        for old in (self.receipts).extract_if(.., |it| it.ballot.stamp.millis() < kept_since) {
             self.since = self.since.max(old.id);
         }
     }

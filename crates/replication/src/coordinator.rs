@@ -205,6 +205,7 @@ impl Coordinator {
             consistency: Consistency::All,
             degrade: Degrade::Accept,
             update_grace_millis: 0,
+            awaits_outcome: false,
             detail: Detail::Inspected,
             arrived,
             deadline,

@@ -25,6 +25,11 @@ pub struct Batch {
     /// Always true. Without it, release 1.0.0 flattens the trees in its replies.
     #[prost(bool, tag = "5")]
     pub accepts_trees: bool,
+    /// The sender has no open write below the version with this stamp and writer. 0 in most batches, and from release 1.0.0.
+    #[prost(fixed64, tag = "6")]
+    pub confirmed_stamp: u64,
+    #[prost(fixed64, tag = "7")]
+    pub confirmed_writer: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Operation {
@@ -935,6 +940,9 @@ pub struct Record {
     pub kind: i32,
     #[prost(bytes = "bytes", tag = "5")]
     pub value: ::prost::bytes::Bytes,
+    /// How a full store treats the value, in the encoding of crates/core/src/retention.rs. Release 1.0.0 ignores it.
+    #[prost(uint32, tag = "6")]
+    pub retention: u32,
 }
 /// Nested message and enum types in `Record`.
 pub mod record {
@@ -1381,6 +1389,9 @@ pub struct PullSlotsResponse {
     /// Records in the encoding of crates/replication/src/transport/records.rs.
     #[prost(bytes = "bytes", tag = "3")]
     pub records: ::prost::bytes::Bytes,
+    /// The class of each record, in one byte. Missing bytes stand for ordinary values. Release 1.0.0 ignores it.
+    #[prost(bytes = "bytes", tag = "20")]
+    pub classes: ::prost::bytes::Bytes,
     /// Absent on the last page.
     #[prost(fixed64, optional, tag = "4")]
     pub next_cursor: ::core::option::Option<u64>,
@@ -1664,7 +1675,7 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11")]
+    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12")]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
@@ -1704,6 +1715,9 @@ pub mod survey_request {
         /// Raise the access counts of these values.
         #[prost(message, tag = "11")]
         Popular(super::AccessCounts),
+        /// Apply this flush before promising a ballot above its version. The flush itself follows. Since protocol 21.
+        #[prost(message, tag = "12")]
+        AnnouncedFlush(Flush),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1773,6 +1787,9 @@ pub struct DeliverRequest {
     /// Records in the encoding of crates/replication/src/transport/records.rs.
     #[prost(bytes = "bytes", tag = "5")]
     pub records: ::prost::bytes::Bytes,
+    /// The class of each record, in one byte. Missing bytes stand for ordinary values. Release 1.0.0 ignores it.
+    #[prost(bytes = "bytes", tag = "20")]
+    pub classes: ::prost::bytes::Bytes,
     /// Slots for which the sender has dropped hints, so that the receiver lacks records. A bitmap as in PullSlotsRequest.
     #[prost(bytes = "bytes", tag = "6")]
     pub repair: ::prost::bytes::Bytes,
@@ -1802,6 +1819,9 @@ pub struct NotifyRequest {
     pub receiver: u64,
     #[prost(message, repeated, tag = "4")]
     pub notices: ::prost::alloc::vec::Vec<Notice>,
+    /// Since version 21.
+    #[prost(message, optional, tag = "5")]
+    pub status: ::core::option::Option<PublisherStatus>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct NotifyResponse {
@@ -1810,6 +1830,19 @@ pub struct NotifyResponse {
     /// One receipt for each notice.
     #[prost(message, repeated, tag = "2")]
     pub receipts: ::prost::alloc::vec::Vec<Receipt>,
+    /// Since version 21.
+    #[prost(message, optional, tag = "3")]
+    pub status: ::core::option::Option<PublisherStatus>,
+}
+/// Tells the other node whether its subscribers can miss messages if this process ends.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PublisherStatus {
+    /// The time since the start of the process.
+    #[prost(uint64, tag = "1")]
+    pub uptime_millis: u64,
+    /// Messages for the other node are overdue.
+    #[prost(bool, tag = "2")]
+    pub is_behind: bool,
 }
 /// A period in which a node has lost no notice for a peer. The node begins a session with a higher number after each
 /// loss. Both nodes then forget each other's subscriptions and watches.
@@ -1822,14 +1855,31 @@ pub struct Session {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Notice {
+    /// For publish: the number of the message, which rises within a process. The receiver skips numbers that it has seen.
+    #[prost(uint64, tag = "19")]
+    pub number: u64,
+    /// For publish and lost: the time since the message, or the last lost one, was published.
+    #[prost(uint64, tag = "20")]
+    pub age_millis: u64,
     #[prost(
         oneof = "notice::Kind",
-        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15"
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16, 17, 18"
     )]
     pub kind: ::core::option::Option<notice::Kind>,
 }
 /// Nested message and enum types in `Notice`.
 pub mod notice {
+    /// Asks for the oldest version from which the receiver's rewrites of a key lead to `newest`.
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Rewrites {
+        #[prost(fixed64, tag = "1")]
+        pub key_hash: u64,
+        #[prost(message, optional, tag = "2")]
+        pub newest: ::core::option::Option<super::Revision>,
+        /// The search ends at or below this version.
+        #[prost(message, optional, tag = "3")]
+        pub oldest: ::core::option::Option<super::Revision>,
+    }
     /// The value of notify-keyspace-events. The one with the highest stamp applies.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct EventSetting {
@@ -1911,6 +1961,14 @@ pub mod notice {
         Barrier(u64),
         #[prost(uint64, tag = "15")]
         BarrierPassed(u64),
+        /// The sender has dropped messages on these channels. Since version 21, like all later kinds and fields.
+        #[prost(message, tag = "16")]
+        Lost(Topics),
+        /// Asks when the receiver has last withheld a message for each of these topics, because it knew of no subscriber.
+        #[prost(message, tag = "17")]
+        Withheld(Topics),
+        #[prost(message, tag = "18")]
+        Rewrites(Rewrites),
     }
 }
 /// What a Redis client can subscribe to.
@@ -1986,8 +2044,15 @@ pub struct Receipt {
     /// For watch: whether the receiver reports changes from now on, and its revision of the key if it has one.
     #[prost(bool, tag = "3")]
     pub watching: bool,
+    /// Also the answer to rewrites.
     #[prost(message, optional, tag = "4")]
     pub revision: ::core::option::Option<Revision>,
+    /// For withheld: the time since then for each topic, or one time for all topics. The maximum means never.
+    #[prost(uint64, repeated, tag = "5")]
+    pub withheld_millis: ::prost::alloc::vec::Vec<u64>,
+    /// For rewrites: the highest mark that they have found.
+    #[prost(uint64, tag = "6")]
+    pub mark_millis: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DrainRequest {

@@ -6,6 +6,7 @@ mod configurations;
 mod durable_marks;
 mod failed_logs;
 mod local_reads;
+mod outcomes;
 mod own_copies;
 mod queues;
 mod redis_cluster;

@@ -5,7 +5,7 @@ use std::{future::poll_fn, pin::Pin, task::Poll};
 use super::RequestGuard;
 use crate::{
     coordinator::{CommandResult, RequestError, Unavailable},
-    telemetry::Op,
+    telemetry::{Api, Op},
     update::NotUpdated,
     wal::{LogEpoch, Wal},
     workers::yield_to_ready_tasks,
@@ -114,8 +114,12 @@ impl RequestGuard {
     }
 
     /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
-    /// timeout. Also returns if the log fails, which [`Self::check_logged`] reports.
-    pub(super) async fn await_disk(&self, op: Op, needed: u64) -> Result<(), RequestError> {
+    /// timeout, or for a Redis write after the longest one. Also returns if the log fails, which [`Self::check_logged`] reports.
+    pub(super) async fn await_disk(&self, api: Api, op: Op, needed: u64) -> Result<(), RequestError> {
+        let patience = match api == Api::Resp && op.is_write() {
+            true => self.limits.max_request_timeout,
+            false => self.limits.request_timeout,
+        };
         let timeout = match op.is_write() {
             true => RequestError::WriteTimeout {
                 stored: 0,
@@ -130,7 +134,7 @@ impl RequestGuard {
         tokio::select! {
             biased;
             _ = self.wal.sync_to(needed) => Ok(()),
-            () = async { self.clock.sleep(self.limits.request_timeout).await } => Err(timeout),
+            () = async { self.clock.sleep(patience).await } => Err(timeout),
         }
     }
 }

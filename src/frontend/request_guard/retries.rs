@@ -4,7 +4,7 @@
 use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
-    coordinator::RequestOptions,
+    coordinator::{RequestError, RequestOptions},
     frontend::ApiError,
     overload::{Overloaded, Permit},
     telemetry::{Api, ShedReason},
@@ -55,6 +55,12 @@ impl RequestGuard {
             }
         }
         Err(overloaded)
+    }
+
+    /// Whether a request that began at this time has had no effect, because this node was paused or its links were congested.
+    /// The node repeats such a Redis command.
+    pub(crate) fn is_delayed(&self, error: &RequestError, began: Monotonic) -> bool {
+        error.is_transient() && self.coordinator.has_delayed(began)
     }
 
     /// Admits requests as a group. Redis commands may wait, which moves their deadline.

@@ -3,6 +3,7 @@
 use std::{
     pin::pin,
     sync::{Arc, atomic::AtomicUsize},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -46,6 +47,9 @@ use crate::{
     telemetry::{Api, Op, traces::SpanScope},
     update::{Change, Condition},
 };
+
+/// Pause before a request is repeated that this node has delayed.
+const REPEAT_PAUSE: Duration = Duration::from_millis(20);
 
 /// Converts a key name from a client to the stored key, which includes the database. Fails if the name is too long.
 pub(in crate::resp) fn key_of(
@@ -286,14 +290,32 @@ impl Requests {
                 .await;
         }
         match self.ask_once(key.clone(), command.clone(), detail).await {
-            Err(refusal) if is_leased(&refusal) => {
+            Err(refusal) if self.may_repeat(&refusal) => {
                 Box::pin(self.ask_after_lease(key, command, detail)).await
             }
             result => result,
         }
     }
 
-    /// Repeats a request while a transaction renews the lease of its key, for `server.limits.max_request_timeout`.
+    /// Whether a request has had no effect, because a transaction holds its key or this node has delayed it.
+    pub(in crate::resp) fn may_repeat(&self, refusal: &ApiError) -> bool {
+        is_leased(refusal) || self.is_delayed(refusal)
+    }
+
+    pub(super) fn is_delayed(&self, refusal: &ApiError) -> bool {
+        matches!(refusal, ApiError::Request(it) if self.route.guard.is_delayed(it, self.arrived))
+    }
+
+    /// Pauses before a request that began with `self` is repeated. Returns whether it has time left.
+    pub(super) async fn await_repetition(&self, refusal: &ApiError) -> bool {
+        let guard = &self.route.guard;
+        if !is_leased(refusal) {
+            guard.clock.sleep(REPEAT_PAUSE).await;
+        }
+        guard.clock.monotonic() < self.arrived + guard.limits.max_request_timeout
+    }
+
+    /// Repeats a request while it [may be repeated](Self::may_repeat), for `server.limits.max_request_timeout`.
     pub(super) async fn ask_after_lease(
         &self,
         key: Key,
@@ -303,10 +325,11 @@ impl Requests {
         loop {
             let next = self.with_new_deadline();
             match next.ask_once(key.clone(), command.clone(), detail).await {
-                Err(refusal)
-                    if is_leased(&refusal)
-                        && next.arrived
-                            < self.arrived + self.route.guard.limits.max_request_timeout => {}
+                Err(refusal) if next.may_repeat(&refusal) => {
+                    if !self.await_repetition(&refusal).await {
+                        return Err(refusal);
+                    }
+                }
                 result => return result,
             }
         }
@@ -343,6 +366,7 @@ impl Requests {
                 } else {
                     guard.update_grace_millis(None)
                 },
+                awaits_outcome: true,
                 detail,
             };
             let read =
@@ -450,7 +474,7 @@ pub(super) fn was_present(done: &CommandResult) -> bool {
 fn ttl_of(life: Life, now_millis: impl FnOnce() -> u64) -> Option<Ttl> {
     let after = |millis: i64| {
         let millis = u64::try_from(millis).ok().filter(|millis| *millis > 0);
-        millis.map(|millis| Ttl::After(std::time::Duration::from_millis(millis)))
+        millis.map(|millis| Ttl::After(Duration::from_millis(millis)))
     };
     match life {
         Life::Forever => Some(Ttl::Never),

@@ -168,21 +168,14 @@ async fn a_large_command_does_not_wait_for_its_own_room() {
 async fn an_element_can_be_larger_than_a_message_between_nodes() {
     let (cluster, task) = (cluster(2).await, elements(1800).concat());
     let all = ["first".to_owned(), task, "last".to_owned()];
-    let (mut producer, mut attempts) = (Connection::to(&cluster[0]).await, 0);
-    // On a busy machine, the element can stall an unoptimised node until its link closes. The outcome of the push is then
-    // unknown, so each attempt uses a new key.
-    let key = until("a push is acknowledged", PATIENCE, async || {
-        attempts += 1;
-        let key = format!("tasks:{attempts}");
-        let push = array(&["RPUSH", &key], &all);
-        let reply = producer.line(push.trim_end()).await;
-        met(reply == ":3", reply).map(|()| key)
-    })
-    .await;
+    Connection::to(&cluster[0])
+        .await
+        .expect(array(&["RPUSH", "tasks"], &all), ":3\r\n")
+        .await;
     let mut worker = Connection::to(&cluster[1]).await;
     for task in &all {
         worker
-            .expect(format!("BLPOP {key} 0\r\n"), array(&[&key], once(task)))
+            .expect("BLPOP tasks 0\r\n", array(&["tasks"], once(task)))
             .await;
     }
 }

@@ -89,13 +89,16 @@ pub enum Invariant {
     ScanComplete,
     /// The transactions and other requests on a group of keys have a serial order that agrees with real time.
     Serializable,
+    /// A Redis client learns the outcome of its write if its node regains a quorum within `max_request_timeout`. The simulator
+    /// checks this while it runs, in `sim/src/collections.rs`.
+    OutcomeKnown,
     /// While one node is faulty, every command at the other nodes succeeds.
     FaultMasked,
 }
 
 impl Invariant {
     /// All invariants, in the order of reports.
-    pub const ALL: [Self; 19] = [
+    pub const ALL: [Self; 20] = [
         Self::NoInvention,
         Self::Durability,
         Self::Convergence,
@@ -114,6 +117,7 @@ impl Invariant {
         Self::FlushFinal,
         Self::ScanComplete,
         Self::Serializable,
+        Self::OutcomeKnown,
         Self::FaultMasked,
     ];
 
@@ -125,7 +129,7 @@ impl Invariant {
             Self::ReadYourWrites => Guarantee::G4,
             Self::WriteOrder => Guarantee::G5,
             Self::Expiry => Guarantee::G6,
-            Self::FailedMeansFailed => Guarantee::G7,
+            Self::FailedMeansFailed | Self::OutcomeKnown => Guarantee::G7,
             Self::NoSilentDegrade => Guarantee::G8,
             Self::Linearizable => Guarantee::G9,
             Self::FlushFinal => Guarantee::G10,

@@ -52,6 +52,7 @@ impl Store {
             known,
             may_be_evicted,
             list: shard.list(probe.position, mark),
+            receipts_since: shard.retention().kept_since(now_millis),
         })
     }
 
@@ -66,6 +67,7 @@ impl Store {
         ballot: Version,
         now_millis: u64,
     ) -> Result<(), NotPromised> {
+        self.flush_up_to(ballot);
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
         let order = shard.key_state(&probe, ballot, 0).version_order;
@@ -90,6 +92,7 @@ impl Store {
         list: &Arc<ReceiptList>,
         now_millis: u64,
     ) -> Applied {
+        self.flush_up_to(record.version);
         self.apply(
             &self.probe(key),
             record,
@@ -108,6 +111,9 @@ impl Store {
         holder: Holder,
         now_millis: u64,
     ) -> Result<(), NotPromised> {
+        for list in keys.clone().filter_map(|it| it.list) {
+            self.flush_up_to(list.ballot);
+        }
         let mut shards = self.lock_all(keys.clone().map(|it| self.probe(it.key)));
         for ComparedKey { key, base, list } in keys.clone() {
             let probe = self.probe(key);

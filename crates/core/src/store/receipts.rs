@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     key::{Key, Slot},
-    receipts::{Note, RETENTION_MILLIS, ReceiptList, is_recent},
+    receipts::{Note, RETENTION_MILLIS, ReceiptList, Retention},
     sync::lock,
     version::Version,
 };
@@ -24,7 +24,7 @@ pub type Sender<'a> = (Origin, Option<&'a Arc<ReceiptList>>);
 #[inline]
 const fn source_of((origin, list): Sender<'_>) -> Source<'_> {
     match origin {
-        Origin::Client | Origin::Proposal | Origin::Valid => Source::Client,
+        Origin::Client | Origin::Proposal | Origin::Chained | Origin::Valid => Source::Client,
         Origin::ValidRead => Source::WriteBack(list),
         Origin::Update => Source::Update(list),
     }
@@ -37,6 +37,15 @@ impl Store {
     pub fn with_replication_factor(self, replication_factor: usize) -> Self {
         for shard in &self.shards {
             lock(shard).is_replicated = replication_factor > 1;
+        }
+        self
+    }
+
+    /// Lets the store keep receipts until their origins have confirmed them.
+    #[must_use]
+    pub fn with_retention(self, retention: &Arc<Retention>) -> Self {
+        for shard in &self.shards {
+            lock(shard).set_retention(Arc::clone(retention));
         }
         self
     }
@@ -85,9 +94,11 @@ impl Store {
 
     /// Whether a write-back would make a list unknown that open requests may need. The reader then settles the key.
     fn lacks_recent_list(&self, probe: &Probe<'_>, version: Version, now_millis: u64) -> bool {
-        version.is_ballot()
-            && is_recent(version, now_millis)
-            && lock(self.shard(probe.position.slot())).list_ballot(probe.position) < Some(version)
+        version.is_ballot() && {
+            let shard = lock(self.shard(probe.position.slot()));
+            shard.retention().keeps(version, now_millis)
+                && shard.list_ballot(probe.position) < Some(version)
+        }
     }
 
     /// Whether this node has noted a plain write. The absence of a note is final once the key's list has reached `after`.

@@ -55,6 +55,8 @@ pub struct RequestOptions {
     pub deadline: Monotonic,
     /// Extends the deadline if the request needs the rounds of an update. 0 if the client has set the deadline.
     pub update_grace_millis: u32,
+    /// Whether a write that was sent waits beyond the deadline for its outcome. False if the client has set the deadline.
+    pub awaits_outcome: bool,
     /// Whether the response explains how the request was executed.
     pub detail: Detail,
 }
@@ -74,6 +76,7 @@ impl RequestOptions {
             arrived,
             deadline,
             update_grace_millis: 0,
+            awaits_outcome: false,
             detail: Detail::ResultOnly,
         }
     }
@@ -244,8 +247,23 @@ pub struct CommandResult {
     pub mark_millis: u64,
     /// For a read with [`Detail::WithTransactions`]: whether a transaction may have changed the key in the last 2 s.
     pub is_near_transaction: bool,
+    /// For a read with [`Detail::WithTransactions`]: whether all results of its batch were current at one instant. The
+    /// coordinator only checks this if one of them [is recent](Self::is_recent).
+    pub is_simultaneous: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
+}
+
+impl CommandResult {
+    /// Whether the key of a read may have been written in the last 1.5 s, if clocks differ by at most 500 ms.
+    #[must_use]
+    #[inline]
+    pub fn is_recent(&self, now_millis: u64) -> bool {
+        const RECENT_MILLIS: u64 = 2_000;
+        let written_millis = self.version.map_or(0, |it| it.stamp.millis());
+        let mark_millis = if self.found { 0 } else { self.mark_millis };
+        written_millis.max(mark_millis) + RECENT_MILLIS > now_millis
+    }
 }
 
 /// The part of a response that only atomic updates have. If `unmet` is set, the update changed nothing.
@@ -367,6 +385,19 @@ impl RequestError {
         matches!(
             self,
             Self::Unknown { .. } | Self::Unanswered | Self::WriteTimeout { .. }
+        )
+    }
+
+    /// Whether the request has had no effect, because too few owners have answered in time.
+    #[must_use]
+    pub const fn is_transient(&self) -> bool {
+        matches!(
+            self,
+            Self::NoQuorum { .. }
+                | Self::ReadTimeout { .. }
+                | Self::Unavailable(
+                    Unavailable::NoQuorum { .. } | Unavailable::Update(NotUpdated::Late)
+                )
         )
     }
 

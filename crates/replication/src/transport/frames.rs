@@ -25,7 +25,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio_util::io::poll_read_buf;
 
 use crate::{
-    clock::{BoxFuture, Clock, until_tick},
+    clock::{BoxFuture, Clock, Monotonic, until_tick},
     security::PeerSecurity,
     transport::{MESSAGE_BYTES_MAX, dial::LinkConnection, peer_link::Outgoing, wire::expected},
     wal::Logged,
@@ -39,6 +39,10 @@ const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 /// A connection is closed after this long without data from the other side: two keepalive intervals, each of which is
 /// shorter by the lateness of the previous timer.
 const SILENCE_MAX: Duration = Duration::from_millis(1900);
+/// If a keepalive is this late, the other side may have closed the connection. The link then only reads for `RESUME_PAUSE`,
+/// because operations that it sends on a closed connection have an unknown outcome.
+const OVERDUE_MAX: Duration = Duration::from_millis(800);
+const RESUME_PAUSE: Duration = Duration::from_millis(20);
 /// Size of the length in front of a message, in bytes.
 const LENGTH_BYTES: usize = 4;
 /// If the write buffer reaches this size in bytes, further batches stay in the queue of the link, which is bounded.
@@ -161,6 +165,7 @@ pub(super) async fn connect(
             frames: Frames::new(socket),
             outgoing,
             watch: Keepalive::new(clock),
+            resuming: None,
         })
     }))
 }
@@ -171,6 +176,8 @@ struct FramedReplies<S> {
     frames: Frames<S>,
     outgoing: Outgoing,
     watch: Keepalive,
+    /// Set while the link only reads, after a pause of this process.
+    resuming: Option<BoxFuture<()>>,
 }
 
 impl<S: AsyncRead + AsyncWrite + Unpin> FramedReplies<S> {
@@ -193,8 +200,20 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedReplies<S> {
         }
     }
 
+    /// Whether the link must not send yet, because this process was paused.
+    fn is_resuming(&mut self, context: &mut Context<'_>) -> bool {
+        let Keepalive { clock, due, .. } = &mut self.watch;
+        let now = clock.monotonic();
+        if now > *due + OVERDUE_MAX {
+            (*due, self.resuming) = (now, Some(clock.sleep(RESUME_PAUSE)));
+        }
+        (self.resuming).take_if(|it| it.as_mut().poll(context).is_ready());
+        self.resuming.is_some()
+    }
+
     fn poll_reply(&mut self, context: &mut Context<'_>) -> Poll<io::Result<peer::ReplyBatch>> {
-        if let Poll::Ready(Err(error)) = self.poll_send(context) {
+        let is_resuming = self.is_resuming(context);
+        if !is_resuming && let Poll::Ready(Err(error)) = self.poll_send(context) {
             return Poll::Ready(Err(error));
         }
         loop {
@@ -209,6 +228,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> FramedReplies<S> {
                 };
                 batch.merge(frame)?;
                 return Poll::Ready(Ok(batch));
+            }
+            if is_resuming {
+                return Poll::Pending;
             }
             ready!(self.watch.poll_interval(context, &mut self.frames))?;
             if let Poll::Ready(Err(error)) = self.frames.poll_write(context) {
@@ -232,6 +254,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Stream for FramedReplies<S> {
 pub struct Keepalive {
     clock: Arc<dyn Clock>,
     next: BoxFuture<()>,
+    /// The planned end of the present interval.
+    due: Monotonic,
     /// The planned length of the present interval. It excludes pauses of this process, in which it cannot receive.
     interval: Duration,
     /// The total length of the consecutive intervals without data from the other side.
@@ -243,6 +267,7 @@ impl Keepalive {
         let interval = until_tick(clock.wall_millis(), KEEPALIVE_INTERVAL);
         Self {
             next: clock.sleep(interval),
+            due: clock.monotonic() + interval,
             clock,
             interval,
             silence: Duration::ZERO,
@@ -265,6 +290,7 @@ impl Keepalive {
         };
         self.interval = until_tick(self.clock.wall_millis(), KEEPALIVE_INTERVAL);
         self.next = self.clock.sleep(self.interval);
+        self.due = self.clock.monotonic() + self.interval;
         if self.silence >= SILENCE_MAX {
             return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
         }
@@ -280,7 +306,6 @@ mod tests {
     use tokio::io::DuplexStream;
 
     use super::*;
-    use crate::clock::Monotonic;
 
     proptest! {
         #[test]

@@ -66,6 +66,12 @@ const SAMPLE_PAUSE: Duration = Duration::from_millis(100);
 /// If a peer has answered nothing for this long, the link sends a clock probe.
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(2);
 
+/// A link is *congested* if more than this many bytes are unanswered, and the oldest operation has waited `CONGESTED_DELAY`
+/// longer than the shortest recent round trip. That round trip counts up to `CONGESTED_ROUND_TRIP_MAX`.
+const CONGESTED_BYTES: usize = 128 * 1024;
+const CONGESTED_DELAY: Duration = Duration::from_millis(40);
+const CONGESTED_ROUND_TRIP_MAX: Duration = Duration::from_millis(200);
+
 /// The pause before a write is repeated is the time since its first attempt, divided by this number.
 const REPEAT_DIVISOR: u32 = 8;
 /// An estimate of the memory that a version of a tree does not share with the next one, in bytes.
@@ -152,6 +158,7 @@ pub(super) struct Queued {
 struct InFlight {
     token: u64,
     label: Label,
+    bytes: u32,
     at: Monotonic,
     reported: bool,
     /// For a write with a substitute, a copy that is sent if the peer cannot construct the value.
@@ -412,6 +419,8 @@ impl Link {
             in_flight.push_back(InFlight {
                 token: queued.operation.token,
                 label: Label::of(&queued.operation),
+                // The size of a queue is far below 4 GiB.
+                bytes: queued.bytes as u32,
                 at: now,
                 reported: queued.reported,
                 kept,
@@ -543,6 +552,20 @@ impl Link {
             tokens.push(queued.operation.token);
         }
         tokens
+    }
+
+    /// Whether more bytes wait for the peer than it has been taking.
+    pub(super) fn is_congested(&self, now: Monotonic) -> bool {
+        let state = lock(&self.state);
+        let usual = state.recent_min.get().unwrap_or_default();
+        let patience = usual.min(CONGESTED_ROUND_TRIP_MAX) + CONGESTED_DELAY;
+        let sent = state.in_flight.iter().map(|it| it.bytes as usize);
+        let mut bytes = 0;
+        (state.in_flight.front()).is_some_and(|it| it.at + patience < now)
+            && (sent.chain(state.queue.iter().map(|it| it.bytes))).any(|next| {
+                bytes += next;
+                bytes > CONGESTED_BYTES
+            })
     }
 
     /// The shortest of the recent round trips, and the time that the peer has published. `None` while there is no connection.

@@ -27,10 +27,11 @@ use crate::{
     staging::Staging,
     telemetry::{Direction, Metrics},
     transport::{
+        flow::FlowControl,
         link::{Drained, Link, Queued},
         wire,
     },
-    version::HybridClock,
+    version::{HybridClock, Version},
     wal::{Logged, Wal},
 };
 
@@ -75,24 +76,30 @@ pub struct Outgoing {
     pub(super) own: NodeId,
     /// This node's boot id.
     pub(super) sender: u64,
+    pub(super) flow: Arc<FlowControl>,
+    /// The time of the last confirmation on this connection.
+    pub(super) confirmed_millis: AtomicU64,
 }
 
 /// A batch that has not been encoded yet.
 pub(super) struct NextBatch {
     head: peer::Batch,
     queued: Logged<VecDeque<Queued>>,
+    confirmed: Option<Version>,
     now: Monotonic,
 }
 
 impl NextBatch {
     /// Encodes the batch into `out`, one operation at a time, so that no second copy of all operations exists.
     pub(super) fn put(self, out: &mut BytesMut) {
-        let Self { head, queued, now } = self;
-        head.encode_raw(out);
-        for queued in queued.into_inner() {
-            wire::put_operation(queued.operation, now, out);
+        self.head.encode_raw(out);
+        for queued in self.queued.into_inner() {
+            wire::put_operation(queued.operation, self.now, out);
         }
         wire::put_accepts_trees(out);
+        if let Some(confirmed) = self.confirmed {
+            wire::put_confirmation(confirmed, out);
+        }
     }
 }
 
@@ -156,10 +163,10 @@ impl Outgoing {
                         sender: self.sender,
                         receiver: self.peer.target.boot_id.0,
                         clock: self.hybrid.now(now.wall_millis).raw(),
-                        operations: Vec::new(),
-                        accepts_trees: false,
+                        ..peer::Batch::default()
                     },
                     queued,
+                    confirmed: self.flow.confirmations.take_new(&self.confirmed_millis),
                     now: now.monotonic,
                 }))
             }

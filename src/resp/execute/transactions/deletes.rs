@@ -1,4 +1,4 @@
-//! Commits a script that only deletes, and that deletes more keys than one transaction should block. Each key is deleted by
+//! Commits a script that only deletes, and that deletes more keys than a transaction can have. Each key is deleted by
 //! itself, so the script completes however often other clients write these keys.
 
 use std::time::Duration;
@@ -11,7 +11,7 @@ use crate::{
         transaction::{Dependency, Rewritten, TransactionKey},
     },
     frontend::ApiError,
-    resp::execute::{requests::Requests, transaction_limits::ATOMIC_KEYS_MAX},
+    resp::execute::requests::Requests,
     telemetry::Op,
     update::{Change, Condition},
     workers::yield_to_ready_tasks,
@@ -22,9 +22,9 @@ const CONCURRENT_DELETES: usize = 256;
 const REPEATS_MAX: usize = 5;
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) fn needs_parts(keys: &[TransactionKey]) -> bool {
+pub(super) fn needs_parts(keys: &[TransactionKey], keys_max: usize) -> bool {
     let mut changes = keys.iter().filter_map(|it| it.change.as_ref());
-    changes.clone().count() > ATOMIC_KEYS_MAX && changes.all(|change| change.content.is_none())
+    changes.clone().count() > keys_max && changes.all(|change| change.content.is_none())
 }
 
 impl Requests {
@@ -68,7 +68,10 @@ impl Requests {
             let request = Request {
                 key: read.key.clone(),
                 command: command.clone(),
-                options: RequestOptions::quorum(renewed.arrived, renewed.deadline(Op::Update)?),
+                options: RequestOptions {
+                    awaits_outcome: true,
+                    ..RequestOptions::quorum(renewed.arrived, renewed.deadline(Op::Update)?)
+                },
                 trace: None,
             };
             match guard.coordinator.execute(request).await.result {

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     coordinator::{
-        CommandResult, Degrade,
+        Command, CommandResult, Degrade,
         transaction::{self, TransactionOptions},
     },
     key::Key,
@@ -72,12 +72,28 @@ impl Requests {
             Some(results) => results,
             // A node whose disk hangs could not end its leases, so other nodes would wait until they expire.
             None => match Box::pin(self.route.guard.await_late_disk()).await {
-                Ok(()) => self.schedule(part).await,
+                Ok(()) => self.admit_and_schedule(part).await,
                 Err(timeout) => Unfinished::Refused(timeout.into()).results(),
             },
         };
         pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
         reply
+    }
+
+    /// Waits until the links can carry the arguments of a transaction, and then executes it.
+    async fn admit_and_schedule(&self, part: Arc<Part>) -> Results {
+        let items = part.members.iter().flat_map(|it| &it.transaction.items);
+        let bytes = items.filter(|it| it.may_write()).map(|item| match item {
+            Item::Call(_, call) => call.size(),
+            Item::Plain(_, Command::Set { value, .. }, _) => value.size(),
+            Item::Script(script) => script.size().unwrap_or_default(),
+            _ => 0,
+        });
+        let bytes = bytes.sum();
+        match self.route.guard.coordinator.admit_transaction(bytes).await {
+            Ok(_permit) => self.schedule(part).await,
+            Err(refusal) => Unfinished::Refused(refusal.into()).results(),
+        }
     }
 
     /// Returns `None` if the keys keep changing.
@@ -163,9 +179,34 @@ impl Requests {
         Ended::Failed(Unfinished::Fault(Fault::Contended))
     }
 
+    /// Executes an attempt. Repeats it if it has had no effect, because this node has delayed it.
+    async fn attempt(
+        &self,
+        group: &Arc<Group>,
+        plan: &mut Plan,
+        conflicts: u32,
+    ) -> Result<Vec<PartResults>, Unfinished> {
+        let (first, mut again) = (self.with_new_deadline(), None);
+        loop {
+            let present: &Self = again.as_ref().unwrap_or(&first);
+            match present.attempt_once(group, plan, conflicts).await {
+                // The origin of a forward repeats it itself.
+                Err(Unfinished::Refused(refusal))
+                    if present.is_delayed(&refusal) && group.forwards().next().is_none() =>
+                {
+                    if !first.await_repetition(&refusal).await {
+                        return Err(refusal.into());
+                    }
+                }
+                result => return result,
+            }
+            again = Some(self.with_new_deadline());
+        }
+    }
+
     /// Executes an attempt as one request, so that a graceful shutdown waits for it. The leases end before the request waits for
     /// the disk. Otherwise a node whose disk hangs would keep the transactions of other nodes from these keys.
-    async fn attempt(
+    async fn attempt_once(
         &self,
         group: &Arc<Group>,
         plan: &mut Plan,
@@ -199,7 +240,7 @@ impl Requests {
                     // A long run begins with leases.
                     Err(Unfinished::Long) if group.is_single() && !was_long => {}
                     // The values may be outdated own copies, which only a commit confirms.
-                    Err(Unfinished::Fault(Fault::LargeValues { .. } | Fault::LargeReplies))
+                    Err(Unfinished::Fault(Fault::LargeValues { .. } | Fault::ReplyBytes { .. }))
                         if group.is_single() && plan.uses_copies =>
                     {
                         plan.uses_copies = false
@@ -211,7 +252,7 @@ impl Requests {
                 }
             }
         };
-        self.with_new_deadline().execute(op, work).await?;
+        self.execute(op, work).await?;
         outcome
     }
 }

@@ -85,19 +85,23 @@ pub(in crate::store) fn check_ballot(
     }
 }
 
-/// Checks that a proposal's list does not forget fresh receipts, which a prepare round would keep. Safety does not depend on this.
+/// Checks that a proposal's list does not forget receipts that are fresh or that a late origin may need. A prepare round would
+/// keep them. Safety does not depend on this.
 pub(in crate::store) fn check_receipts(
     shard: &Shard,
     probe: &Probe<'_>,
     list: &ReceiptList,
 ) -> Result<(), NotPromised> {
-    if list.since.stamp.millis() + REPEAT_MILLIS < list.ballot.stamp.millis() {
+    let fresh_since = list.ballot.stamp.millis().saturating_sub(REPEAT_MILLIS);
+    let needed_since = fresh_since.min(shard.retention().late_since().unwrap_or(u64::MAX));
+    if list.since.stamp.millis() < needed_since {
         return Ok(());
     }
     let is_forgotten = |held: &Arc<ReceiptList>| {
         held.ballot <= list.since
             && !held.is_unknown()
-            && held.ballot.stamp.millis() + REPEAT_MILLIS >= list.ballot.stamp.millis()
+            && (held.ballot.stamp.millis() >= fresh_since
+                || shard.retention().is_any_awaited(held.receipts.iter()))
     };
     match shard.list(probe.position, None).filter(is_forgotten) {
         Some(held) => Err(NotPromised::Newer(held.ballot)),

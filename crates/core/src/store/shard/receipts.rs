@@ -10,7 +10,7 @@ use std::{
 use super::{Position, Shard, digest};
 use crate::{
     key::Slot,
-    receipts::{Note, ReceiptList, is_recent},
+    receipts::{Note, ReceiptList, Retention},
     version::Version,
 };
 
@@ -22,6 +22,9 @@ const NOTES_DIVISOR: usize = 8;
 /// Estimates of what the table needs for a list besides the list itself, and for a note, in bytes.
 const LIST_OVERHEAD_BYTES: usize = 96;
 const NOTE_BYTES: usize = 32;
+/// To make room for one list, a shard spares at most this many older ones. For each, it examines `EXAMINED_MAX` of its slot.
+const SPARED_MAX: usize = 16;
+const EXAMINED_MAX: usize = 256;
 
 #[derive(Default)]
 pub(super) struct ReceiptTable {
@@ -37,6 +40,7 @@ pub(super) struct ReceiptTable {
     /// The highest ballot of a list that was dropped for lack of memory.
     dropped_early: Version,
     budget_bytes: usize,
+    retention: Arc<Retention>,
 }
 
 impl ReceiptTable {
@@ -54,7 +58,7 @@ impl ReceiptTable {
     }
 
     fn note(&mut self, version: Version, now_millis: u64) {
-        if !is_recent(version, now_millis) {
+        if !self.retention.keeps(version, now_millis) {
             self.notes_since = self.notes_since.max(version);
         } else if self.notes.insert(version) {
             self.forget_notes(now_millis);
@@ -64,15 +68,37 @@ impl ReceiptTable {
     fn forget_notes(&mut self, now_millis: u64) {
         let most = self.budget_bytes / NOTES_DIVISOR / NOTE_BYTES;
         while let Some(&oldest) = self.notes.first()
-            && (self.notes.len() > most || !is_recent(oldest, now_millis))
+            && (self.notes.len() > most || !self.retention.keeps(oldest, now_millis))
         {
             self.notes.pop_first();
             self.notes_since = self.notes_since.max(oldest);
         }
     }
+
+    /// Moves the first list to the end of the queue if a late origin may need a receipt in its slot, which a higher horizon
+    /// would hide. Returns whether it has.
+    fn spare_oldest_list(&mut self) -> bool {
+        let Some((position, _)) = self.retention.late_since().and(self.ages.front()) else {
+            return false;
+        };
+        let slot = position.slot();
+        let lists = self.lists.range(Position::first(slot)..Position::end(slot));
+        let receipts = lists.take(EXAMINED_MAX).flat_map(|it| &it.1.receipts);
+        let is_spared = self.retention.is_any_awaited(receipts);
+        self.ages.rotate_left(usize::from(is_spared));
+        is_spared
+    }
 }
 
 impl Shard {
+    pub(in crate::store) fn retention(&self) -> &Arc<Retention> {
+        &self.receipts.retention
+    }
+
+    pub(in crate::store) fn set_retention(&mut self, retention: Arc<Retention>) {
+        self.receipts.retention = retention;
+    }
+
     pub(in crate::store) fn accept_list(
         &mut self,
         position: Position,
@@ -92,7 +118,7 @@ impl Shard {
     ) {
         if !version.is_ballot() {
             self.receipts.note(version, now_millis);
-        } else if is_recent(version, now_millis) {
+        } else if self.retention().keeps(version, now_millis) {
             self.keep_list(position, Arc::new(ReceiptList::unknown_up_to(version)));
         } else {
             self.raise_horizon(position.slot(), version);
@@ -118,7 +144,12 @@ impl Shard {
             table.list_bytes = table.list_bytes + list.memory_bytes() - held.memory_bytes();
             *held = list;
         }
+        let mut spared = 0;
         while self.receipts.bytes() > self.receipts.budget_bytes && self.receipts.ages.len() > 1 {
+            if spared < SPARED_MAX && self.receipts.spare_oldest_list() {
+                spared += 1;
+                continue;
+            }
             let dropped = self.forget_oldest_list().unwrap_or_default();
             self.receipts.dropped_early = self.receipts.dropped_early.max(dropped);
         }
@@ -146,7 +177,8 @@ impl Shard {
     pub(super) fn expire_receipts(&mut self, now_millis: u64, budget: &mut usize) {
         self.receipts.forget_notes(now_millis);
         while *budget > 0
-            && (self.receipts.ages.front()).is_some_and(|it| !is_recent(it.1, now_millis))
+            && (self.receipts.ages.front())
+                .is_some_and(|it| !self.retention().keeps(it.1, now_millis))
         {
             *budget -= 1;
             self.forget_oldest_list();

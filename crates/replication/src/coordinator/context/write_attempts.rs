@@ -90,6 +90,7 @@ impl AttemptResult {
             may_be_evicted: false,
             mark_millis: 0,
             is_near_transaction: false,
+            is_simultaneous: false,
             updated: None,
         }
     }
@@ -166,7 +167,10 @@ impl CoordinatorContext {
         }
         let handle = self.begin_write(attempt, requirement, on_newer, record)?;
         let result = loop {
-            let woken = handle.wait().await;
+            let mut woken = handle.wait().await;
+            if woken == WakeReason::Expired && on_newer.origin() != Origin::ValidRead {
+                woken = Box::pin(self.await_late_replies(&handle, attempt.options)).await;
+            }
             let step = handle.write(|write| match write.tally.release() {
                 Some(position) => ControlFlow::Continue(position),
                 None => ControlFlow::Break(AttemptResult::reached(write, requirement, woken)),
@@ -180,6 +184,7 @@ impl CoordinatorContext {
                 is_awaited: true,
             };
             let now = self.clock.now();
+            attempt.options.deadline = self.own_copy_deadline(attempt.options);
             self.submit_write(&handle, attempt, Origin::Valid, record, own, now);
         };
         attempt.recorder.finish_exchange(handle);

@@ -430,12 +430,9 @@ impl DistributedTransaction<'_> {
         {
             return Ok(Outcome::Committed);
         }
-        match Box::pin(
-            self.coordinator
-                .decide(id, true, self.round_options().deadline),
-        )
-        .await
-        {
+        let context = &self.coordinator.context;
+        let until = context.clock.monotonic() + context.outcome_timeout();
+        match Box::pin(self.coordinator.decide(id, true, until)).await {
             Ok(outcome @ (Outcome::Committed | Outcome::Aborted)) => Ok(outcome),
             Ok(Outcome::Lost) | Err(_) => Err(Setback::Failed(RequestError::Unknown {
                 stored: 0,

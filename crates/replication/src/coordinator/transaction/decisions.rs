@@ -291,7 +291,11 @@ impl TransactionCoordinator {
             match attempt.await {
                 Ok(Some(outcome)) => return Ok(outcome),
                 Ok(None) => {}
-                Err(error) if self.context.clock.monotonic() + RETRY_PAUSE >= deadline => {
+                // Failed logs need an operator.
+                Err(error)
+                    if self.context.clock.monotonic() + RETRY_PAUSE >= deadline
+                        || self.context.check_logs(&key, options).is_err() =>
+                {
                     return Err(error);
                 }
                 Err(_) => self.context.clock.sleep(RETRY_PAUSE).await,

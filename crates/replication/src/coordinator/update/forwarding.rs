@@ -157,6 +157,10 @@ impl UpdateCoordinator {
                         )
                         .await
                     {
+                        if request.id.is_some() {
+                            // The receipt has the replies.
+                            return request.doubt(error);
+                        }
                         *result = Err(error);
                     }
                 }

@@ -24,6 +24,7 @@ use crate::{
     clock::Monotonic,
     coordinator::{
         context::recorder::Recorder,
+        exchange::pending::WakeReason,
         explanation::Stage,
         request::{
             CommandResult, Consistency, Hit, RequestError, RequestOptions, Ttl, UNKNOWN,
@@ -300,7 +301,7 @@ impl UpdateCoordinator {
         key: &Key,
         what: (Condition, Change),
         ttl: Ttl,
-        options: RequestOptions,
+        mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         // Records the owners, in case the client has asked for an explanation of how the request was executed. The
@@ -314,13 +315,22 @@ impl UpdateCoordinator {
         );
         self.context.check_logs(key, options)?;
         recorder.enter(Stage::Quorum);
-        let queued = options.queued(self.update_of(what, ttl));
+        let update = self.update_of(what, ttl);
+        let bytes = update.payload_bytes();
+        let _permit = match self.context.try_admit_bytes(bytes) {
+            Ok(permit) => permit,
+            Err(_) => Box::pin(self.context.await_links_for(bytes, &mut options)).await?,
+        };
+        let (queued, until) = (
+            options.queued(update),
+            self.context.outcome_deadline(options),
+        );
         let outcome = match recorder.trace() {
             None => self
                 .update_together(slice::from_ref(key), vec![queued], options)
                 .await
                 .pop(),
-            trace => Some(Box::pin(self.queue_update(key, queued, trace)).await),
+            trace => Some(Box::pin(self.queue_until(key, queued, until, trace)).await),
         };
         Ok(self.done(outcome.unwrap_or(Err(UNKNOWN.into()))?))
     }
@@ -364,8 +374,10 @@ impl UpdateCoordinator {
             continues,
             ..options.queued(update)
         };
-        let deadline = queued.deadline;
-        let outcome = self.queue_update(key, queued, recorder.trace()).await?;
+        let until = self.context.outcome_deadline(options);
+        let deadline = queued.deadline.max(until.unwrap_or_default());
+        let outcome = self.queue_until(key, queued, until, recorder.trace());
+        let outcome = outcome.await?;
         // Another task has stored this node's copy, so the request guard does not know that the reply needs it.
         let left = || deadline.saturating_sub(self.context.clock.monotonic());
         tokio::select! {
@@ -387,6 +399,7 @@ impl UpdateCoordinator {
             may_be_evicted: false,
             mark_millis: 0,
             is_near_transaction: false,
+            is_simultaneous: false,
             hit: outcome.before.map(|value| Hit {
                 value,
                 expires_in,
@@ -412,8 +425,21 @@ impl UpdateCoordinator {
         queued: QueuedUpdate,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateOutcome, RequestError> {
+        self.queue_until(key, queued, None, trace).await
+    }
+
+    /// Like [`Self::queue_update`]. Once the update has left the queue, this waits for its outcome until `outcome_deadline`.
+    pub(super) async fn queue_until(
+        &self,
+        key: &Key,
+        queued: QueuedUpdate,
+        outcome_deadline: Option<Monotonic>,
+        trace: Option<&Arc<SpanScope>>,
+    ) -> Result<UpdateOutcome, RequestError> {
+        let _open = self.context.flow.confirmations.open_writes();
         loop {
-            match self.queue_once(key, queued.clone(), trace).await {
+            let once = self.queue_once(key, queued.clone(), outcome_deadline, trace);
+            match once.await {
                 Err(RequestError::Unavailable(Unavailable::Update(NotUpdated::Leased)))
                     if self.context.clock.monotonic() + 2 * LEASE_PATIENCE < queued.deadline =>
                 {
@@ -428,6 +454,7 @@ impl UpdateCoordinator {
         &self,
         key: &Key,
         queued: QueuedUpdate,
+        outcome_deadline: Option<Monotonic>,
         trace: Option<&Arc<SpanScope>>,
     ) -> Result<UpdateOutcome, RequestError> {
         let changed = (!matches!(queued.update.change, Change::Keep)).then_some(key);
@@ -439,6 +466,7 @@ impl UpdateCoordinator {
         let group = Group {
             request: UpdateRequest {
                 updates: vec![queued],
+                outcome_deadline,
                 ..UpdateRequest::default()
             },
             reply_to,
@@ -449,15 +477,17 @@ impl UpdateCoordinator {
             coordinator: self,
             key: changed,
         };
-        handle.wait().await;
+        let is_late = handle.wait().await == WakeReason::Expired;
+        let is_withdrawn = is_late && self.queues.withdraw(key, reply_to);
+        if let Some(until) = outcome_deadline.filter(|_| is_late && !is_withdrawn) {
+            handle.wait_until(until).await;
+        }
         let result = match handle.update_results().and_then(Result::ok) {
             Some(mut results) => results
                 .pop()
                 .unwrap_or(Err(UpdateError::Unanswered))
                 .map_err(RequestError::from),
-            None if self.queues.withdraw(key, reply_to) => {
-                Err(UpdateError::NotApplied(NotUpdated::Late).into())
-            }
+            None if is_withdrawn => Err(UpdateError::NotApplied(NotUpdated::Late).into()),
             None => Err(RequestError::WriteTimeout {
                 stored: 0,
                 needed: 1,
@@ -534,6 +564,26 @@ impl UpdateCoordinator {
         }
     }
 
+    /// Repeats a request of this node while its outcome is unknown, and while a client waits for it.
+    pub(super) async fn decide_outcome(
+        &self,
+        key: &Key,
+        request: &mut UpdateRequest,
+        is_awaited: impl Fn() -> bool,
+        trace: Option<&Arc<SpanScope>>,
+    ) {
+        let since = self.context.clock.monotonic();
+        while let Some(until) = request.outcome_deadline.filter(|_| request.may_resume)
+            && let Some(deadline) = self.context.await_repetition(key, since, until).await
+            && is_awaited()
+        {
+            self.context.metrics.update_retries.inc();
+            request.resume(deadline);
+            self.execute_or_delegate(key, slice::from_mut(request), trace)
+                .await;
+        }
+    }
+
     /// Waits until an owner of the key is late while updates that do not need it are queued.
     async fn await_blockage(&self, key: &Key) {
         while !(self.queues.has_quorum_updates(key) && self.has_silent_owner(key)) {
@@ -560,7 +610,10 @@ impl UpdateCoordinator {
         let mut requests: Vec<UpdateRequest> = Vec::with_capacity(1);
         for Group { request, .. } in groups {
             match requests.last_mut().filter(|it| !it.is_forwarded) {
-                Some(own) => own.updates.extend(request.updates),
+                Some(own) => {
+                    own.updates.extend(request.updates);
+                    own.outcome_deadline = own.outcome_deadline.max(request.outcome_deadline);
+                }
                 None => requests.push(request),
             }
         }
@@ -595,6 +648,14 @@ impl UpdateCoordinator {
             biased;
             () = self.execute_or_delegate(key, &mut requests, trace) => {}
             () = self.await_blockage(key), if needs_all => requests.iter_mut().for_each(|it| it.fail(UNKNOWN)),
+        }
+        if let Some(own) = requests.last_mut().filter(|it| it.may_resume) {
+            let is_awaited = || {
+                destinations.iter().any(|&((node, token), _)| {
+                    node == self.context.own && self.context.in_flight.contains(token)
+                })
+            };
+            Box::pin(self.decide_outcome(key, own, is_awaited, trace)).await;
         }
         let own_results = requests.last().and_then(|it| it.results.as_ref());
         if let Some(fence) = fence

@@ -2,6 +2,7 @@
 //! what an accept round stores for several requests. It does no I/O. `docs/internals/writes.md` has the rules.
 
 use crate::{
+    clock::Monotonic,
     coordinator::request::{OUT_OF_MEMORY, UNKNOWN},
     operation::QueuedUpdate,
     receipts::{PlainState, REPLIES_BYTES_MAX, ReceiptList, RequestState},
@@ -29,6 +30,10 @@ pub(in crate::coordinator) struct UpdateRequest {
     pub(in crate::coordinator) unknown: Option<UpdateError>,
     /// The ballots and results of the origin's own attempts that may have been applied.
     pub(in crate::coordinator) attempts: Vec<(Version, UpdateResults)>,
+    /// Set if a client of this node waits beyond the deadline for the outcome, until this time.
+    pub(in crate::coordinator) outcome_deadline: Option<Monotonic>,
+    /// Whether the request has ended with an unknown outcome that a repetition may decide.
+    pub(in crate::coordinator) may_resume: bool,
     /// Set when the request has ended.
     pub(in crate::coordinator) results: Option<UpdateResults>,
 }
@@ -54,9 +59,26 @@ impl UpdateRequest {
 
     /// Ends an open request with an error.
     pub(in crate::coordinator) fn fail(&mut self, error: UpdateError) {
+        if self.is_open() {
+            self.may_resume = self.unknown.is_some()
+                && self.id.is_some()
+                && !matches!(
+                    error,
+                    UpdateError::Declined
+                        | UpdateError::NotApplied(
+                            NotUpdated::OutOfMemory | NotUpdated::TombstonesFull
+                        )
+                );
+        }
         let error = self.unknown.unwrap_or(error);
         self.results
             .get_or_insert_with(|| vec![Err(error); self.updates.len()]);
+    }
+
+    /// Opens a request again that [may resume](Self::may_resume).
+    pub(super) fn resume(&mut self, deadline: Monotonic) {
+        (self.results, self.may_resume) = (None, false);
+        (self.updates.iter_mut()).for_each(|it| it.deadline = it.deadline.max(deadline));
     }
 
     /// Records an attempt with an unknown outcome. This ends a request without an id.
@@ -91,7 +113,7 @@ impl UpdateRequest {
         {
             match self.attempts.iter().position(|it| it.0 == *ballot) {
                 Some(index) => results = self.attempts.swap_remove(index).1,
-                None => return self.fail(UNKNOWN),
+                None => return self.fail(UpdateError::Declined),
             }
         }
         for result in &mut results {
@@ -177,6 +199,8 @@ enum Step {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Growth {
     Allowed,
+    /// Only updates that may use the owners' reserve are applied if they need more room.
+    FromReserve,
     Refused,
 }
 
@@ -202,6 +226,8 @@ pub(in crate::coordinator) struct Computed {
     pub(in crate::coordinator) results: Vec<Option<UpdateResults>>,
     /// Whether an update has changed the key.
     pub(super) is_changed: bool,
+    /// Whether the record differs from the base only in its version. Unlike in `is_changed`, settling is no change.
+    pub(super) is_rewrite: bool,
 }
 
 impl Base<'_> {
@@ -225,7 +251,7 @@ impl Base<'_> {
         let updates = applied
             .flat_map(|it| &it.0.updates)
             .filter(|it| self.result_of_plain(it).is_none());
-        let (record, outcomes, is_changed) =
+        let (record, outcomes, is_changed, is_rewrite) =
             self.apply(&Vec::from_iter(updates.map(|it| &it.update)));
         let (mut outcomes, mut results) = (outcomes.into_iter(), Vec::with_capacity(steps.len()));
         let mut result_of = |queued: &QueuedUpdate| {
@@ -250,6 +276,7 @@ impl Base<'_> {
             list,
             results,
             is_changed,
+            is_rewrite,
         })
     }
 
@@ -270,22 +297,39 @@ impl Base<'_> {
         }
     }
 
-    fn apply(&self, updates: &[&update::Update]) -> (Record, UpdateResults, bool) {
+    fn apply(&self, updates: &[&update::Update]) -> (Record, UpdateResults, bool, bool) {
         let memory_of = |record: &Record| record.value().map_or(0, Value::memory_bytes);
-        let (mut rejected, mut is_changed) = (Vec::new(), false);
+        let (mut rejected, mut is_changed, mut is_rewrite) = (Vec::new(), false, true);
+        // Whether all applied updates that need more room may use the reserve. `None` if there is no such update.
+        let mut uses_reserve = None;
         let admit = |index: usize, new: &Record| {
-            let fits = self.growth == Growth::Allowed
-                || new.body == Body::Tombstone
-                || Some(memory_of(new)) <= self.current.as_ref().map(memory_of);
+            let grows = new.body != Body::Tombstone
+                && Some(memory_of(new)) > self.current.as_ref().map(memory_of);
+            let may_use_reserve = new.retention().may_use_reserve;
+            let fits = match self.growth {
+                Growth::Allowed => true,
+                Growth::FromReserve => !grows || may_use_reserve,
+                Growth::Refused => !grows,
+            };
+            if fits && grows {
+                *uses_reserve.get_or_insert(true) &= may_use_reserve;
+            }
             rejected.extend((!fits).then_some(index));
             is_changed |= fits;
+            is_rewrite &= !fits
+                || matches!(updates[index].change, Change::Keep)
+                || (self.current.is_none() && new.body == Body::Tombstone)
+                    && matches!(updates[index].change, Change::Delete | Change::Remove);
             fits
         };
         let versions = &self.versions[self.versions.len() - updates.len().max(1)..];
         let found = (self.current.clone(), self.newest, self.mark_millis);
         let (mut record, outcomes) =
             update::apply_admitted(updates, found, versions, self.limits, admit);
-        if self.growth == Growth::Refused && self.current.is_none() && !is_changed {
+        if let (Body::Value(value), Some(uses_reserve)) = (&mut record.body, uses_reserve) {
+            value.retention_mut().may_use_reserve = uses_reserve;
+        }
+        if self.growth != Growth::Allowed && self.current.is_none() && !is_changed {
             // A tombstone for each rejected key would only fill `tombstones.bytes_max`.
             record = Record::ghost(record.version);
         }
@@ -293,7 +337,7 @@ impl Base<'_> {
         for index in rejected {
             results[index] = Err(OUT_OF_MEMORY);
         }
-        (record, results, is_changed)
+        (record, results, is_changed, is_rewrite)
     }
 }
 

@@ -87,6 +87,8 @@ pub(in crate::coordinator) struct NotAccepted {
     next: Result<RoundsOutcome, UpdateError>,
     /// Set if an owner may have stored the record.
     unknown: Option<UpdateError>,
+    /// Whether an owner has dropped the value for lack of memory. It would do so again.
+    is_shed: bool,
 }
 
 /// The result of the prepare round.
@@ -122,6 +124,7 @@ impl UpdateCoordinator {
             } else {
                 Consistency::Quorum
             },
+            awaits_outcome: requests.iter().any(|it| it.outcome_deadline.is_some()),
             ..RequestOptions::quorum(now, queued().map(|it| it.deadline).max().unwrap_or(now))
         };
         let updates = Vec::from_iter(queued().map(|it| &it.update));
@@ -183,8 +186,11 @@ impl UpdateCoordinator {
             let pause = match outcome {
                 // Rounds without the updates that need more room end the promises, which would otherwise use up
                 // `updates.promises_max`. Their record needs another ballot, because a version identifies exactly one value.
-                RoundsOutcome::OutOfMemory if growth == Growth::Allowed => {
-                    growth = Growth::Refused;
+                RoundsOutcome::OutOfMemory if growth != Growth::Refused => {
+                    growth = match growth {
+                        Growth::Allowed => Growth::FromReserve,
+                        Growth::FromReserve | Growth::Refused => Growth::Refused,
+                    };
                     continue;
                 }
                 RoundsOutcome::OutOfMemory => return Err(OUT_OF_MEMORY),
@@ -431,12 +437,17 @@ impl UpdateCoordinator {
             record,
             list,
             results,
+            is_rewrite,
             ..
         } = base.compute(requests);
         if results.iter().all(Option::is_none) {
             // A new version could fail the condition of a request that its origin now executes.
             self.end_reservations(attempt.key);
             return Ok(RoundsOutcome::Done);
+        }
+        if is_rewrite {
+            let (key, new) = (attempt.key.hash(), record.version);
+            (self.context.rewrites).record(key, new, base.newest, base.mark_millis);
         }
         let patch = base
             .current
@@ -454,6 +465,17 @@ impl UpdateCoordinator {
                 Ok(stored) => request.succeed(results, *stored),
                 Err(Some(unknown)) => request.doubt_round(unknown, record.version, results),
                 Err(None) => {}
+            }
+        }
+        if let Err(NotAccepted {
+            next: Err(error),
+            is_shed: true,
+            ..
+        }) = accepted
+        {
+            for request in requests {
+                request.fail(error);
+                request.may_resume = false;
             }
         }
         accepted.map_or_else(|it| it.next, |_| Ok(RoundsOutcome::Done))
@@ -562,7 +584,8 @@ impl UpdateCoordinator {
                     .as_deref()
                     .unwrap_or(&none)
                     .inherit(*ballot, read.tally.newest_version());
-                list.prune();
+                let retention = &self.context.flow.confirmations.retention;
+                list.prune(retention.kept_since(ballot.stamp.millis()));
                 list
             });
             prepare_result(&read.tally, list, woken)
@@ -591,6 +614,7 @@ impl UpdateCoordinator {
         let result = written.await.map_err(|unavailable| NotAccepted {
             next: Err(not_applied(unavailable)),
             unknown: None,
+            is_shed: false,
         })?;
         let (stored, needed) = (result.stored, requirement.required);
         let unknown = UpdateError::Unknown { stored, needed };
@@ -621,6 +645,7 @@ impl UpdateCoordinator {
         Err(NotAccepted {
             next,
             unknown: result.may_be_applied.then_some(unknown),
+            is_shed: result.is_shed,
         })
     }
 

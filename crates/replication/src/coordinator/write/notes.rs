@@ -30,8 +30,10 @@ impl WriteCoordinator {
         version: Version,
         proposed: &Placement,
         witnesses: OwnerSet,
-        options: RequestOptions,
+        mut options: RequestOptions,
     ) -> Result<bool, RequestError> {
+        let until = self.context.outcome_deadline(options);
+        options.deadline = options.deadline.max(until.unwrap_or_default());
         // A witness could still confirm an earlier accept round that reveals the write, until it has a later list.
         let after = self.context.next_version();
         let query = NoteQuery {

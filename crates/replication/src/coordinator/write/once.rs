@@ -42,10 +42,18 @@ impl WriteCoordinator {
         key: &Key,
         body: Body,
         ttl: Option<Duration>,
-        options: RequestOptions,
+        mut options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {
         self.context.check_logs(key, options)?;
+        let bytes = match &body {
+            Body::Value(value) => value.size(),
+            Body::Tombstone => 0,
+        };
+        let _permit = match self.context.try_admit_bytes(bytes) {
+            Ok(permit) => permit,
+            Err(_) => Box::pin(self.context.await_links_for(bytes, &mut options)).await?,
+        };
         if !self.writes_once(options) {
             if self.context.fences.holds_up(key) && self.is_at_most_once(options) {
                 let queued = self
@@ -59,6 +67,7 @@ impl WriteCoordinator {
             let result = self.mutate(key, record, ttl, options, recorder).await;
             return result.inspect_err(|error| self.fence_after(key, error, options));
         }
+        let _open = self.context.flow.confirmations.open_writes();
         let record = Record {
             version: Default::default(),
             expires_at: None,
@@ -182,7 +191,20 @@ impl WriteCoordinator {
             self.continue_plain(key, write, step?, options, recorder)
                 .await
         };
-        let result = result.await.map_err(|error| write.progress.error(error));
+        let mut result = result.await;
+        let since = self.context.clock.monotonic();
+        while let Some(until) = self.context.outcome_deadline(options)
+            && (result.as_ref()).is_err_and(|it| write.progress.may_resume(it))
+            && let Some(deadline) = self.context.await_repetition(key, since, until).await
+        {
+            let options = RequestOptions {
+                deadline,
+                update_grace_millis: 0,
+                ..options
+            };
+            result = Box::pin(self.continue_as_update(key, write, options, recorder)).await;
+        }
+        let result = result.map_err(|error| write.progress.error(error));
         result.inspect_err(|error| self.fence_after(key, error, options))
     }
 
@@ -242,6 +264,19 @@ impl WriteCoordinator {
         &self,
         key: &Key,
         write: &mut PlainWrite,
+        options: RequestOptions,
+        recorder: &Recorder<'_>,
+    ) -> Result<CommandResult, RequestError> {
+        let result = self.execute_as_update(key, write, options, recorder).await;
+        // The update has already waited for its outcome, and a second one could apply the write again.
+        write.progress.is_final = result.as_ref().is_err_and(RequestError::is_unknown);
+        result
+    }
+
+    async fn execute_as_update(
+        &self,
+        key: &Key,
+        write: &PlainWrite,
         options: RequestOptions,
         recorder: &Recorder<'_>,
     ) -> Result<CommandResult, RequestError> {

@@ -1,4 +1,4 @@
-//! The tasks that visit all links: they send the operations that wait, and detect stalls.
+//! The tasks that visit all links: they send the operations that wait, and detect stalls and congestion.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -6,7 +6,10 @@ use std::{
 };
 
 use super::StreamTransport;
-use crate::transport::{LinkState, link::QUIET_MAX, peer_link::PeerLink};
+use crate::{
+    clock::Monotonic,
+    transport::{LinkState, link::QUIET_MAX, peer_link::PeerLink},
+};
 
 /// Interval between checks of the links.
 const MONITOR_INTERVAL: Duration = Duration::from_millis(25);
@@ -30,6 +33,26 @@ impl StreamTransport {
         }
     }
 
+    /// Updates the flow control after a check of the links. Returns whether large writes wait.
+    fn control_flow(&self, peers: &[Arc<PeerLink>], now: Monotonic) -> bool {
+        let (node, flow) = (&self.shared.node, &self.shared.flow);
+        let (mut slow, mut stalled, mut free) = (0, 0, 0);
+        for PeerLink { link, .. } in peers.iter().map(Arc::as_ref) {
+            match (link.reach(), link.is_congested(now)) {
+                (LinkState::Up, true) => slow += 1,
+                (LinkState::Up, false) => free += 1,
+                (LinkState::Stalled, true) => stalled += 1,
+                (LinkState::Stalled | LinkState::Down, _) => {}
+            }
+        }
+        // Writes do not wait for a stalled peer while others answer.
+        let is_congested = slow > 0 || stalled > 0 && free == 0;
+        flow.delays.note_check(now, is_congested);
+        let now_millis = node.hybrid.now(node.clock.wall_millis()).millis();
+        (flow.confirmations).advance(now_millis, slow + free < peers.len());
+        flow.admission.adjust(is_congested)
+    }
+
     /// Checks for stalled links, updates the round-trip time, and asks peers that have not answered recently for the
     /// time of their clocks. Runs until it is dropped.
     pub async fn monitor(self: Arc<Self>) {
@@ -50,7 +73,7 @@ impl StreamTransport {
                 false => QUIET_MAX,
             };
             let mut round_trips = Vec::with_capacity(peers.len());
-            for peer in peers {
+            for peer in &peers {
                 for token in peer.link.tick(now) {
                     node.completions.stall(token);
                 }
@@ -58,6 +81,9 @@ impl StreamTransport {
                     interval = MONITOR_INTERVAL;
                 }
                 round_trips.extend(peer.link.round_trips().0);
+            }
+            if self.control_flow(&peers, now) {
+                interval = MONITOR_INTERVAL;
             }
             round_trips.sort_unstable();
             let median = round_trips.get(round_trips.len().saturating_sub(1) / 2);

@@ -47,6 +47,8 @@ pub(in crate::coordinator) struct Progress {
     needed: u8,
     /// Whether the write has replaced a live value on an owner.
     replaced: bool,
+    /// Whether a repetition cannot decide an unknown outcome.
+    pub(super) is_final: bool,
 }
 
 impl Progress {
@@ -85,6 +87,7 @@ impl Progress {
             stored,
             needed,
             replaced: self.replaced || result.replaced,
+            is_final: result.is_shed,
         };
         Ok(match result.outcome.unwrap_or(WriteOutcome::Open) {
             WriteOutcome::Acknowledged => Step::Done,
@@ -120,6 +123,17 @@ impl Progress {
             Step::AwaitTombstoneRoom => Unavailable::Update(NotUpdated::TombstonesFull).into(),
             _ => unacknowledged(false, self.stored, requirement),
         }
+    }
+
+    /// Whether the outcome is unknown after this error, and an update may still decide it.
+    pub(super) const fn may_resume(self, error: &RequestError) -> bool {
+        let is_refused = matches!(
+            error,
+            RequestError::Unavailable(
+                Unavailable::OutOfMemory | Unavailable::Update(NotUpdated::TombstonesFull)
+            )
+        );
+        self.may_be_stored() && !self.is_final && !is_refused
     }
 
     /// The error for the client. It must not say that the write had no effect if an owner may have stored it.
