@@ -128,15 +128,15 @@ impl LinkMemory {
         let mut records = Vec::new();
         match &mut operation.kind {
             Some(Kind::TransactionProposal(proposal)) => {
-                let changed = proposal.keys.iter_mut();
-                records.extend(changed.filter_map(|it| Some((&it.key, it.record.as_mut()?))));
-                let cancels_out = |record: &peer::Record| {
-                    let record = wire::decode_record(record.clone()).ok();
-                    let intent = record.as_ref().and_then(Record::value).and_then(Intent::of);
-                    let outcomes = [Decided::Committed, Decided::Aborted];
-                    intent.is_some_and(|it| outcomes.iter().all(|end| it.resolved(*end).is_none()))
+                let cancels_out = |it: &peer::transaction_proposal::Key| {
+                    let had_value =
+                        (it.base).is_some_and(|it| it.kind() == peer::base::Kind::Value);
+                    let kind = it.record.as_ref().map(peer::Record::kind);
+                    !had_value && kind == Some(peer::record::Kind::Tombstone)
                 };
-                if (records.iter()).all(|it| Database::is_decision(it.0) || cancels_out(it.1)) {
+                let changed = proposal.keys.iter_mut().filter(|it| !cancels_out(it));
+                records.extend(changed.filter_map(|it| Some((&it.key, it.record.as_mut()?))));
+                if records.iter().all(|it| Database::is_decision(it.0)) {
                     (self.only_changes).extend(records.iter().map(|it| it.0.clone()));
                 } else {
                     (self.only_changes).retain(|key| records.iter().all(|it| it.0 != key));
