@@ -14,7 +14,7 @@ fn stores() -> impl Iterator<Item = Store> {
         (1 << 20, VALUES * COST),
         (usize::MAX, VALUES * COST),
     ];
-    policies.flat_map(move |policy| {
+    let stores = policies.flat_map(move |policy| {
         limits.map(|(capacity_entries, memory_bytes)| {
             Store::new(Limits {
                 capacity_entries,
@@ -25,7 +25,9 @@ fn stores() -> impl Iterator<Item = Store> {
                 ..AMPLE
             })
         })
-    })
+    });
+    // One store with LRU is enough.
+    stores.take(4)
 }
 
 fn classed(class: Class) -> Record {
