@@ -35,7 +35,7 @@ use self::{
     clients::{Client, Clients},
     commands::entry::Caller,
     connection::{Connection, unread::UnreadBudget},
-    execute::{blocking::Waiters, scripts::BusyScripts, transactions::scheduler::Scheduler},
+    execute::{blocking::Waiters, scripts::BusyScripts, transactions::{budget::KeyBudget, scheduler::Scheduler}},
     scripts::cache::Scripts,
     wire::reply::Protocol,
 };
@@ -66,6 +66,7 @@ pub struct Port {
     /// The clients that wait in blocking commands.
     waiters: Waiters,
     transactions: Scheduler,
+    key_budget: KeyBudget,
     monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -101,6 +102,7 @@ impl Port {
             busy_scripts: BusyScripts::default(),
             waiters: Waiters::default(),
             transactions: Scheduler::default(),
+            key_budget: KeyBudget::new(memory_bytes),
             seed: AtomicU64::new(seed),
         });
         port.take_forwards();

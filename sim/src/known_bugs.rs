@@ -98,11 +98,6 @@ const CASES: &[Case] = &[
         tracking_clients: 4,
         ..case(PlantedBug::SessionFrozen, 12, 60)
     },
-    Case {
-        faults: &[Pause],
-        tracking_clients: 4,
-        ..case(PlantedBug::MessagesNotRepeated, 12, 30)
-    },
     drawn(PlantedBug::ReferencesSkipped, 6, 30, &[]),
     drawn(PlantedBug::FloorRaised, 0, 30, &[]),
     drawn(PlantedBug::ValuesNotCompared, 13, 30, &[]),
@@ -169,6 +164,10 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),
     (PlantedBug::RepliesNotStored, "empty-queues.yaml"),
+    (
+        PlantedBug::MessagesNotRepeated,
+        "messages-during-faults.yaml",
+    ),
     (
         PlantedBug::DecisionLostWithCoordinator,
         "lost-replica-set.yaml",

@@ -5,9 +5,13 @@
 //! lost their memory since the burst began.
 //!
 //! - `requests`: the Redis commands, and what their replies say
+//! - `reloads`: transactions with commands on all keys
+//! - `pipelines`: the order of the writes in a pipeline
 //! - `judge`: searches for a serial order of a group's requests
 
 mod judge;
+mod pipelines;
+mod reloads;
 mod requests;
 
 use std::{
@@ -15,7 +19,7 @@ use std::{
     time::Duration,
 };
 
-use futures_util::future::{join, join_all};
+use futures_util::future::{join_all, join4};
 use rand::{RngExt as _, rngs::SmallRng};
 
 use self::{
@@ -49,9 +53,20 @@ const RESOLVE_TIMEOUT: Duration = Duration::from_secs(10);
 struct Group {
     number: u64,
     database: u8,
-    /// Whether clients also change single keys. MGET may see such changes out of order.
+    /// Whether clients also change single keys.
     has_single_writes: bool,
     began: Nanos,
+}
+
+impl Group {
+    const fn new(number: u64, database: u8, began: Nanos) -> Self {
+        Self {
+            number,
+            database,
+            has_single_writes: false,
+            began,
+        }
+    }
 }
 
 #[derive(Default)]
@@ -81,7 +96,8 @@ impl Workload {
     /// Runs all clients until the virtual time `until`.
     pub(crate) async fn run(self, until: Nanos) {
         let lanes = join_all((0..LANES).map(|lane| self.run_lane(lane, until)));
-        join(lanes, self.flush(until)).await;
+        let (reloads, pipelines) = (self.run_reloads(until), self.run_pipelines(until));
+        join4(lanes, self.flush(until), reloads, pipelines).await;
     }
 
     /// Checks that the healthy cluster resolves all intents, and judges each group with a last read.
@@ -100,7 +116,7 @@ impl Workload {
             self.cluster.running(),
         );
         for ((group, mut operations), node) in groups.into_iter().zip(running.into_iter().cycle()) {
-            operations.extend(Request::READ_ALL.send(&self.cluster, group, node).await);
+            operations.push(Request::READ_ALL.send(&self.cluster, group, node).await);
             self.judge(group, &operations);
         }
         if self.cluster.rare_paths().contains_key(OUTCOME_LOST) {
@@ -154,7 +170,7 @@ impl Workload {
             }
             let node = rng.random_range(0..options.topology.nodes);
             let request = Request::draw(&mut rng, group, id);
-            operations.extend(request.send(&self.cluster, group, node).await);
+            operations.push(request.send(&self.cluster, group, node).await);
         }
         operations
     }

@@ -26,6 +26,8 @@ pub enum SurveyKind {
     Count(Database),
     /// Flushes each of these databases: all its records up to the given version count as deleted.
     Flush(Vec<(Database, Version)>),
+    /// Announces a flush whose version is ahead of all clocks. The node applies it before it promises a higher ballot.
+    AnnouncedFlush(Vec<(Database, Version)>),
     /// Raises the node's seal to this version, and asks it to raise the slots' cutoffs as well. Requests the present
     /// cutoffs, and the digests of the slots' values.
     Seal(Version),
@@ -43,7 +45,8 @@ pub struct SurveyResult {
     pub clock: Stamp,
     pub keys: KeyPage,
     pub count: u64,
-    /// After a seal, the digest of the values of each slot of the query.
+    /// After a seal, the digest of the values of each slot of the query. After a count, the
+    /// [count](crate::store::SlotCount::raw) of each slot, or nothing if `count` is an estimate.
     pub digests: Vec<u64>,
     /// After a seal, the cutoff that each slot had before its digest was read. 0 if it had none.
     pub cutoffs: Vec<Stamp>,

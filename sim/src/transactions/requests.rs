@@ -18,7 +18,7 @@ use crate::{
 };
 
 /// A client disconnects if its request takes longer.
-const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 /// Values are this long, so that they travel by reference in some runs.
 const VALUE_BYTES: usize = 24;
 /// `ARGV` has one character per key: `r` reads it, `s` sets it to `ARGV[2]`, and `d` deletes it. A key can occur twice.
@@ -58,12 +58,12 @@ fn keys(mask: u8) -> impl Iterator<Item = usize> {
     (0..KEYS).filter(move |key| mask >> key & 1 == 1)
 }
 
-fn command(name: &'static str, arguments: impl IntoIterator<Item = Bytes>) -> Command {
+pub(super) fn command(name: &'static str, arguments: impl IntoIterator<Item = Bytes>) -> Command {
     [name.into()].into_iter().chain(arguments).collect()
 }
 
 impl Group {
-    fn key(self, key: usize) -> Bytes {
+    pub(super) fn key(self, key: usize) -> Bytes {
         format!("group-{}-{key}", self.number).into()
     }
 }
@@ -111,8 +111,8 @@ impl Request {
         }
     }
 
-    /// Sends the request to a node. Returns several operations if its reads need not be atomic.
-    pub(super) async fn send(self, cluster: &Cluster, group: Group, node: u16) -> Vec<Operation> {
+    /// Sends the request to a node.
+    pub(super) async fn send(self, cluster: &Cluster, group: Group, node: u16) -> Operation {
         let began = cluster.world().now();
         let is_one_round = cluster.options().plant == Some(PlantedBug::NoSecondRead)
             && self.form == Form::Exec
@@ -157,14 +157,7 @@ impl Request {
             Effect::None => "request on a group refused",
         };
         cluster.count_path(path, 1);
-        if self.form != Form::Command || !group.has_single_writes || operation.reads.len() < 2 {
-            return vec![operation];
-        }
-        let alone = |read: &Access| Operation {
-            reads: vec![*read],
-            ..operation.clone()
-        };
-        operation.reads.iter().map(alone).collect()
+        operation
     }
 
     /// Implements the bug `NoSecondRead`.
@@ -259,7 +252,7 @@ pub(super) async fn flush(cluster: &Cluster, node: u16, database: u8) -> bool {
     matches!(cluster.request(node, PATIENCE, execution).await, Ok(Ok(_)))
 }
 
-async fn transact(client: &mut RedisClient, commands: &[Command]) -> Result<Vec<Reply>, Effect> {
+pub(super) async fn transact(client: &mut RedisClient, commands: &[Command]) -> Result<Vec<Reply>, Effect> {
     ask(client, &command("MULTI", [])).await?;
     for command in commands {
         ask(client, command).await?;
@@ -267,7 +260,7 @@ async fn transact(client: &mut RedisClient, commands: &[Command]) -> Result<Vec<
     elements(ask(client, &command("EXEC", [])).await?)
 }
 
-async fn ask(client: &mut RedisClient, command: &[Bytes]) -> Result<Reply, Effect> {
+pub(super) async fn ask(client: &mut RedisClient, command: &[Bytes]) -> Result<Reply, Effect> {
     let reply = Reply::decode(&mut client.execute(command).await);
     without_error(reply.ok_or(Effect::Possible)?)
 }
@@ -289,7 +282,7 @@ fn elements(reply: Reply) -> Result<Vec<Reply>, Effect> {
 }
 
 /// The value that GET has returned. A malformed reply becomes a value that no request writes.
-fn id_in(reply: Option<Reply>) -> Option<u64> {
+pub(super) fn id_in(reply: Option<Reply>) -> Option<u64> {
     let id = match reply {
         Some(Reply::Null) => return None,
         Some(Reply::Bytes(digits)) => String::from_utf8_lossy(&digits).parse().ok(),

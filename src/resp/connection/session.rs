@@ -1,7 +1,9 @@
 //! The state of a connection: protocol, database, user, transaction. It determines what a command means.
 
+mod copies;
 mod monitoring;
 mod pushes;
+mod queue;
 mod redirections;
 mod replies;
 
@@ -12,12 +14,13 @@ use std::{
 
 use bytes::Bytes;
 
+use self::{
+    copies::Writes,
+    queue::{Effect, Queue},
+};
 use crate::{
     config::{Isolation, Reads},
-    frontend::{
-        ApiError,
-        transit::{Overdraft, SMALL_BYTES},
-    },
+    frontend::{ApiError, transit::Overdraft},
     key::{Database, Key},
     resp::{
         Port,
@@ -28,7 +31,7 @@ use crate::{
         commands::{
             call::{Call, ReplyLimit},
             command::{
-                BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain,
+                About, BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain,
                 Question, ReplyMode, SessionCommand,
             },
             entry::Caller,
@@ -43,7 +46,7 @@ use crate::{
             requests::{Form, key_of, request_of},
             scripts::ScriptStep,
             step::{Step, answer},
-            transaction_limits::{TRANSACTION_BYTES_MAX, WATCHED_MAX},
+            transaction_limits::WATCHED_MAX,
             transactions::{ClientTransaction, Item, Watched},
         },
         push::tracking::Tracking,
@@ -57,17 +60,6 @@ use crate::{
     telemetry::Op,
 };
 
-/// Commands between MULTI and EXEC.
-#[derive(Default)]
-struct Queue {
-    commands: VecDeque<(Arguments, ParsedCommand)>,
-    bytes: usize,
-    /// Counts the memory of a large queue.
-    overdraft: Option<Overdraft>,
-    /// One of them is invalid, so EXEC executes none.
-    is_aborted: bool,
-}
-
 pub(in crate::resp) struct Session {
     port: Arc<Port>,
     identity: Identity,
@@ -77,8 +69,8 @@ pub(in crate::resp) struct Session {
     /// The protocol and database before a transaction that changes them. They apply again if the transaction is not
     /// executed. Until that is known, no further command is parsed.
     before: Option<(Protocol, Database)>,
-    /// The commands of a transaction in progress that may be too large for one. If they are independent, they are then
-    /// executed like a pipeline. Until that is known, no further command is parsed.
+    /// The commands of a transaction in progress that only reads. If its values or replies are too large for a transaction,
+    /// they are executed like a pipeline. Until that is known, no further command is parsed.
     attempted: Option<Vec<Arguments>>,
     /// The command that was parsed last.
     pub(in crate::resp) last_command: CommandId,
@@ -92,9 +84,12 @@ pub(in crate::resp) struct Session {
     /// Remaining commands of a transaction that are executed independently, like a pipeline (see `is_pipeline`). They
     /// start before any further command from the client.
     pipeline: VecDeque<(Arguments, ParsedCommand)>,
+    /// Counts the memory of `pipeline`.
+    pipeline_memory: Option<Overdraft>,
     /// Settings that commands need, such as the protocol and the script timeout. They are computed once for each batch
     /// of commands that are parsed together. `None` until a command of the batch needs them.
     caller: Option<Caller>,
+    writes: Writes,
     /// Set while CLIENT TRACKING is on.
     tracking: Option<Tracking>,
     /// Whether the client has subscriptions or tracks keys. Its commands then need further checks.
@@ -143,7 +138,9 @@ impl Session {
             executed: (0, Vec::new()),
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
+            pipeline_memory: None,
             caller: None,
+            writes: Writes::default(),
             tracking: None,
             receives_pushes: false,
             replies: ReplyMode::On,
@@ -174,6 +171,9 @@ impl Session {
     /// The next command of a transaction that is executed like a pipeline. Call this before parsing further input.
     pub(in crate::resp) fn next_queued(&mut self) -> Option<Step> {
         let (command, parsed) = self.pipeline.pop_front()?;
+        if self.pipeline.is_empty() {
+            (self.pipeline, self.pipeline_memory) = Default::default();
+        }
         // The commands of a transaction keep no order among each other.
         self.last_command = CommandId::EXEC;
         let step = self.step(plain(&command).unwrap_or(parsed));
@@ -231,16 +231,7 @@ impl Session {
                 queue.is_aborted = true;
                 Step::Answer(fault.into())
             }
-            _ if queue.bytes + command.size() > TRANSACTION_BYTES_MAX => {
-                queue.is_aborted = true;
-                Step::Answer(Reply::error(format!(
-                    "ERR the commands of a transaction have more than {TRANSACTION_BYTES_MAX} bytes together"
-                )))
-            }
             _ => {
-                queue.bytes += command.size();
-                queue.overdraft = (queue.bytes > SMALL_BYTES)
-                    .then(|| self.port.guard.transit.count_request(queue.bytes));
                 let parsed = match parsed {
                     ParsedCommand::Session(
                         SessionCommand::Subscribe(_) | SessionCommand::Unsubscribe(..),
@@ -258,8 +249,8 @@ impl Session {
                     ParsedCommand::Block(_) => parsed.without_blocking(),
                     parsed => parsed,
                 };
-                queue.commands.push_back((command.clone(), parsed));
-                Step::Answer(Reply::Status("QUEUED"))
+                let queued = queue.push(command, parsed, &self.port);
+                Step::Answer(queued.map_or_else(Into::into, |()| Reply::Status("QUEUED")))
             }
         }
     }
@@ -277,6 +268,7 @@ impl Session {
         {
             return answer(unavailable);
         }
+        self.note_write(&parsed);
         match parsed {
             ParsedCommand::Plain(name, plain) => self.plain(name, plain),
             ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
@@ -286,6 +278,11 @@ impl Session {
                 // Later commands depend on the setting when they are parsed.
                 self.ends_batch |= matches!(question, Question::SetEvents(_));
                 Step::Ask(self.database, question)
+            }
+            ParsedCommand::Node(About::Replicas(replicas, timeout))
+                if self.last_command != CommandId::EXEC =>
+            {
+                self.wait_for_copies(replicas, timeout)
             }
             ParsedCommand::Node(question) => Step::Answer(node_commands::answer(
                 &self.port,
@@ -361,6 +358,7 @@ impl Session {
             attempts: attempts.collect::<Result<_, ApiError>>()?,
             timeout: blocking.timeout,
             streams: blocking.streams,
+            copies: None,
             is_muted: false,
             caller: self.next_caller(),
             port: Arc::clone(&self.port),
@@ -510,7 +508,7 @@ impl Session {
     }
 
     /// Executes the commands of a transaction. With `Isolation::PerKey`, they are executed like a pipeline if no key is
-    /// watched and no key appears twice.
+    /// watched and no key appears twice. So are reads, or deletes, with more keys than a transaction can have.
     fn execute(&mut self) -> Step {
         let Some(queue) = self.queue.take() else {
             return Step::Answer(Fault::NoMulti("EXEC").into());
@@ -524,26 +522,37 @@ impl Session {
         let is_on_keys = |(_, parsed): &(Arguments, ParsedCommand)| {
             matches!(parsed, ParsedCommand::Call(_) | ParsedCommand::Script(_))
         };
-        let is_atomic = self.port.guard.limits.isolation != Isolation::PerKey
-            && queue.commands.iter().any(is_on_keys);
-        if may_be_pipeline && !is_atomic && is_pipeline(&queue.commands) {
+        let is_flush = |(_, parsed): &(Arguments, ParsedCommand)| matches!(parsed, ParsedCommand::Cluster(it) if it.is_flush());
+        let is_atomic = queue.commands.iter().any(is_on_keys)
+            && (self.port.guard.limits.isolation != Isolation::PerKey
+                || queue.commands.iter().any(is_flush));
+        let size = self.port.key_budget.check(queue.keys);
+        let is_divided = size.is_err() && queue.effect != Effect::Other;
+        if may_be_pipeline
+            && !queue.is_too_large
+            && (is_divided || !is_atomic && is_pipeline(&queue.commands))
+        {
             let count = queue.commands.len();
-            self.pipeline = queue.commands;
+            (self.pipeline, self.pipeline_memory) = (queue.commands, queue.overdraft);
             return Step::Answer(Reply::ArrayHeader(count));
         }
+        if let Err(fault) = size {
+            return Step::Answer(fault.into());
+        }
+        let may_be_divided = may_be_pipeline && is_atomic && queue.effect == Effect::Reads;
         let before = (self.protocol, self.database);
         let mut items = Vec::with_capacity(queue.commands.len());
         let mut limit = ReplyLimit::of_transaction(self.next_caller());
         let mut attempted = Vec::new();
         for (command, parsed) in queue.commands {
-            attempted.extend((may_be_pipeline && is_atomic).then_some(command));
+            attempted.extend(may_be_divided.then_some(command));
             items.push(match self.queued_item(parsed) {
                 Item::Answer(reply) => Item::Answer(limit.execute(|| reply)),
                 item => item,
             });
             if limit.is_exceeded() {
                 (self.protocol, self.database) = before;
-                return Step::Answer(Fault::LargeReplies.into());
+                return Step::Answer(limit.fault().into());
             }
         }
         if before != (self.protocol, self.database) {
@@ -559,6 +568,7 @@ impl Session {
     }
 
     fn queued_item(&mut self, parsed: ParsedCommand) -> Item {
+        self.note_write(&parsed);
         match parsed {
             ParsedCommand::Call(call) => match self
                 .identity
@@ -617,11 +627,7 @@ impl Session {
                 .map_or_else(ParsedCommand::Fault, ParsedCommand::without_blocking);
             (command, parsed)
         };
-        let commands: VecDeque<_> = commands.into_iter().map(parse).collect();
-        if !is_pipeline(&commands) {
-            return reply;
-        }
-        self.pipeline = commands;
+        self.pipeline = commands.into_iter().map(parse).collect();
         Reply::ArrayHeader(self.pipeline.len())
     }
 }

@@ -1,5 +1,5 @@
-//! Adds a script's pending changes to the replies of DBSIZE, KEYS, SCAN and RANDOMKEY (a `Question` in the code). The
-//! changes of a script are stored only when it ends, so the replies of the owners do not include them.
+//! Adds the pending changes of a script or a transaction to the replies of DBSIZE, KEYS, SCAN and RANDOMKEY (a `Question` in the code). The
+//! changes are stored only at the commit, so the replies of the owners do not include them.
 
 use std::collections::HashSet;
 

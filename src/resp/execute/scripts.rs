@@ -17,6 +17,7 @@ use bytes::Bytes;
 use shard_cache_proto::peer::forward;
 
 pub(in crate::resp) use self::{
+    answers::next_cursor,
     host::TransactionState,
     kill::{BusyScripts, KillState},
     load_time::LoadTime,
@@ -39,6 +40,7 @@ use crate::{
             call::Call,
             command::{ScriptCall, ScriptName},
             entry::value_of,
+            full_store::ScriptWrites,
         },
         scripts::{
             cache::Scripts,
@@ -56,7 +58,7 @@ use crate::{
 
 /// The key under which the cluster keeps a loaded script.
 fn key_of_script(digest: &str) -> Key {
-    Key::new(Database::internal(format!("script:{digest}").as_bytes()))
+    Key::new(Database::of_script(digest))
 }
 
 /// A script that is ready to be executed.
@@ -147,6 +149,7 @@ impl ScriptStep {
             database: self.database,
             access: self.access.clone(),
             is_read_only: self.is_read_only(script),
+            writes: ScriptWrites::new(lua::allows_oom(&script.text)),
             work: state.work.of_next_script(),
             state,
             questions: 0,
@@ -342,6 +345,7 @@ fn call_on_one_key(
             name: names[0].clone(),
             entry: entry.clone(),
             is_read_only,
+            writes: ScriptWrites::new(lua::allows_oom(&script.text)),
             needs_more: false,
             work: ScriptWork::new(&entry.context().caller),
         };
@@ -409,7 +413,8 @@ impl Requests {
             Ok(script) => script,
             Err(fault) => return fault.into(),
         };
-        let value = value_of(script.text.clone());
+        let mut value = value_of(script.text.clone());
+        value.retention_mut().may_use_reserve = true;
         let ttl = Ttl::Never;
         let set = self.ask(key_of_script(&script.digest), Command::Set { value, ttl });
         if let Err(refusal) = set.await {

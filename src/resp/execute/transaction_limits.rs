@@ -13,8 +13,13 @@ pub(in crate::resp) const WATCHED_MAX: usize = 10_000;
 pub(in crate::resp) const VALUE_BYTES_MAX: RangeInclusive<usize> = 64 << 20..=128 << 20;
 /// Maximum size of the messages that the scripts of a transaction publish, in bytes.
 pub(in crate::resp) const MESSAGE_BYTES_MAX: usize = 8 << 20;
-/// Maximum number of keys in an atomic part of MSET or DEL, and that a script deletes atomically.
-pub(in crate::resp) const ATOMIC_KEYS_MAX: usize = 10_000;
+/// A transaction may have one key for each this many bytes of `server.cache.max_memory`, within `KEYS_MAX`.
+pub(in crate::resp) const MEMORY_BYTES_PER_KEY: u64 = 16 << 10;
+pub(in crate::resp) const KEYS_MAX: RangeInclusive<u64> = 16_384..=100_000;
+/// A transaction that may run in parts can have this many times as many commands as other transactions can have keys.
+pub(in crate::resp) const PARTS_MAX: usize = 4;
+/// Maximum number of commands on all keys, such as KEYS and FLUSHDB, in a transaction that also uses or watches keys.
+pub(in crate::resp) const QUESTIONS_MAX: usize = 256;
 /// The time for the runs of an attempt, apart from `LOAD_TIME`. Each key that its scripts need adds to it.
 pub(in crate::resp) const RUNS_TIME: Duration = Duration::from_secs(10);
 pub(in crate::resp) const TIME_PER_KEY: Duration = Duration::from_millis(1);
@@ -27,8 +32,16 @@ pub(in crate::resp) const LOAD_TIME_FACTOR: u32 = 4;
 pub(in crate::resp) const RETRY_TIME: Duration = Duration::from_secs(10);
 pub(in crate::resp) const ATTEMPTS_MIN: u32 = 8;
 
+// Estimates of memory.
+
+/// The memory of a queued command beyond its arguments, and of a key during an attempt beyond its value, in bytes.
+pub(in crate::resp) const COMMAND_BYTES: usize = 512;
+pub(in crate::resp) const KEY_BYTES: usize = 1536;
+
 // Limits beyond which a transaction takes a slower path.
 
+/// A transaction with more keys shares the budget of large transactions.
+pub(in crate::resp) const SMALL_KEYS_MAX: usize = 1024;
 /// Limits for the runs and the keys on the single-owner path. A larger transaction would hold up the other
 /// connections of the thread.
 pub(in crate::resp) const SINGLE_OWNER_RUNS_MAX: usize = 3;

@@ -10,10 +10,13 @@
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
 //!   `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
+//! - `questions`: commands on the whole cluster. `budget`: limits the number of keys.
+//! - `rewrites`: repeats a transaction whose watched keys have new versions, but no changes.
 //! - `deletes`: commits a script that deletes very many keys.
 //! - `watch_checks`: reads watched keys without a value again. `own_flush`: keeps them across a flush of their connection.
 
 mod attempt;
+pub(in crate::resp) mod budget;
 mod deletes;
 mod encoding;
 mod gather;
@@ -23,7 +26,9 @@ mod long_run;
 mod outbox;
 mod own_flush;
 pub(super) mod path;
+mod questions;
 mod retries;
+mod rewrites;
 pub(super) mod run;
 mod schedule;
 pub(in crate::resp) mod scheduler;
@@ -50,11 +55,10 @@ use crate::{
     resp::{
         commands::{
             call::{Call, KeyFunction, Replies, ReplyLimit, WatchedState, split_replies},
-            command::{ChannelCommand, Question},
+            command::Question,
             entry::Caller,
         },
         execute::transaction_limits::CONCURRENT_REQUESTS,
-        push::pubsub,
         wire::{
             fault::Fault,
             reply::{OK, Reply},
@@ -94,7 +98,7 @@ pub(in crate::resp) enum Item {
     Call(Vec<Key>, Call),
     /// A part of MGET, MSET, DEL or EXISTS, or such a command of a pipeline.
     Plain(Key, Command, Form),
-    /// A question: a command on the whole cluster, such as KEYS or FLUSHDB. It is not isolated from other clients.
+    /// A question: a command on the whole cluster, such as KEYS or FLUSHDB.
     Ask(Database, Question),
     /// A script. It runs on the values that the transaction has read.
     Script(Box<ScriptStep>),
@@ -126,7 +130,8 @@ impl Item {
             Self::Call(_, call) => call.is_write,
             Self::Plain(_, command, _) => command.op().is_write(),
             Self::Script(script) => !script.is_read_only,
-            Self::Answer(_) | Self::Ask(..) => false,
+            Self::Ask(_, question) => question.is_flush(),
+            Self::Answer(_) => false,
         }
     }
 }
@@ -232,6 +237,13 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: ClientTransaction) -> Reply {
+        let _share = match transaction.is_large() {
+            true => match Box::pin(self.route.port.admit_large(&transaction)).await {
+                Ok(share) => Some(share),
+                Err(fault) => return fault.into(),
+            },
+            false => None,
+        };
         if transaction.needs_watch_check(&self.route.guard.coordinator) {
             let watched =
                 Vec::from_iter(transaction.watched.iter().map(|it| (&it.key, &*it.state)));
@@ -239,29 +251,30 @@ impl Requests {
                 return refused(&refusal);
             }
         }
-        let mut messages = Vec::new();
-        for (place, item) in transaction.items.iter_mut().enumerate() {
-            if let Item::Ask(_, Question::Channels(publish @ ChannelCommand::Publish(..))) = item {
-                messages.push((place, publish.clone()));
-                *item = Item::Answer(Reply::Null);
-            }
+        if !transaction.has_questions() {
+            return self.transact_on_keys(transaction).await;
         }
-        let mut reply = self.transact_without_messages(transaction).await;
+        let deferred = match self.defer_questions(&mut transaction) {
+            Ok(deferred) => deferred,
+            Err(fault) => return fault.into(),
+        };
+        let mut reply = self.transact_on_keys(transaction).await;
         if let Reply::Array(replies) = &mut reply {
-            let (places, messages): (Vec<_>, _) = messages.into_iter().unzip();
-            let counts =
-                pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;
-            places
-                .into_iter()
-                .zip(counts)
-                .for_each(|(place, count)| replies[place] = count);
+            Box::pin(self.ask_deferred(deferred, replies)).await;
         }
         reply
     }
 
-    async fn transact_without_messages(&self, transaction: ClientTransaction) -> Reply {
+    async fn transact_on_keys(&self, transaction: ClientTransaction) -> Reply {
+        if transaction.watched.is_empty() {
+            self.transact_once(transaction).await
+        } else {
+            Box::pin(self.transact_past_rewrites(transaction)).await
+        }
+    }
+
+    async fn transact_once(&self, transaction: ClientTransaction) -> Reply {
         let is_unleased = match self.route.path_of(&transaction, false, self.arrived) {
-            TransactionPath::InParts => return Box::pin(self.transact_in_parts(transaction)).await,
             TransactionPath::ByKey(groups) => {
                 return self.transact_by_key(&transaction, groups).await;
             }
@@ -278,44 +291,6 @@ impl Requests {
                 .transact_on_several_keys(transaction, is_unleased)
                 .await,
         )
-    }
-
-    /// Executes a transaction that contains questions (commands such as KEYS). The commands between two questions run
-    /// as a transaction of their own.
-    async fn transact_in_parts(&self, transaction: ClientTransaction) -> Reply {
-        let (mut replies, mut watched) = (Vec::new(), transaction.watched);
-        let mut items = transaction.items.into_iter().peekable();
-        loop {
-            let is_command = |item: &Item| !matches!(item, Item::Ask(..));
-            let commands: Vec<Item> = std::iter::from_fn(|| items.next_if(is_command)).collect();
-            // The first part checks the watched keys, even without commands.
-            if !(commands.is_empty() && watched.is_empty()) {
-                let part = ClientTransaction {
-                    items: commands,
-                    watched: std::mem::take(&mut watched),
-                    is_exec: true,
-                    caller: transaction.caller,
-                };
-                let count = part.items.len();
-                match self.transact_without_messages(part).await {
-                    Reply::Array(more) => replies.extend(more),
-                    failed if replies.is_empty() => return failed,
-                    // Earlier parts have been executed, and a single error reply would suggest that nothing was. Each
-                    // command of the failed part gets the error instead.
-                    failed => replies.extend(vec![failed; count]),
-                }
-            }
-            match items.next() {
-                Some(Item::Ask(database, question)) => {
-                    replies.push(
-                        self.with_new_deadline()
-                            .ask_for_client(database, question)
-                            .await,
-                    );
-                }
-                _ => return Reply::Array(replies),
-            }
-        }
     }
 
     /// Executes the commands on each key as one atomic update of that key.

@@ -60,11 +60,6 @@ impl KeyState {
         Entry::new(self.value.clone(), self.expires_at, context)
     }
 
-    /// Whether `entry` has changes to store. A key that had no value and has none now needs no write.
-    const fn differs_from(&self, entry: &Entry) -> bool {
-        entry.is_changed() && (entry.exists() || self.value.is_some())
-    }
-
     /// Whether the transaction leaves the key without a value, but a later read could find one on another owner.
     fn needs_tombstone(&self, entry: &Entry) -> bool {
         self.observed.may_be_evicted
@@ -363,6 +358,7 @@ impl Workspace {
     /// The error if [`Self::is_too_large`].
     pub(in crate::resp) fn size_fault(&self) -> Fault {
         Fault::LargeValues {
+            bytes: self.bytes(),
             mib: self.bytes_max() >> 20,
         }
     }
@@ -372,7 +368,7 @@ impl Workspace {
         let place = self.declare(key);
         let state = &mut self.keys[place];
         state.dependency = Dependency::Version;
-        !state.differs_from(&self.entries[place])
+        !self.entries[place].is_changed()
             && watched.holds(state.observed.version, state.observed.has_value)
             && !watched.is_in_doubt(state.observed.mark_millis, self.context.now_millis)
     }
@@ -546,18 +542,15 @@ impl Workspace {
         self.events.clear();
     }
 
-    /// Removes all keys, and returns those that were read, with their changes. Keyspace events are ordered by the version of
-    /// their write, so with events, a key that was created and deleted gets a tombstone.
+    /// Removes all keys, and returns those that were read, with their changes. A key that was created and deleted gets a
+    /// tombstone, because WATCH and keyspace events need its version.
     pub(in crate::resp) fn take_keys(&mut self, may_write: bool) -> Vec<TransactionKey> {
         self.places.clear();
-        let has_events = self.context.caller.has_events;
         let keys = self.keys.drain(..).zip(self.entries.drain(..));
         let read = keys
             .filter(|(state, _)| state.known.is_some())
             .map(|(state, entry)| {
-                let is_changed = state.differs_from(&entry)
-                    || has_events && entry.is_changed()
-                    || may_write && state.needs_tombstone(&entry);
+                let is_changed = entry.is_changed() || may_write && state.needs_tombstone(&entry);
                 let change = is_changed.then(|| {
                     let NewValue { value, expires_at } = entry.into_stored();
                     KeyChange {
@@ -605,7 +598,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_was_created_and_deleted_gets_a_version_only_for_its_events() {
-        assert_eq!([false, true].map(writes_transient_key), [false, true]);
+    fn a_key_that_was_created_and_deleted_gets_a_version() {
+        assert_eq!([false, true].map(writes_transient_key), [true, true]);
     }
 }

@@ -10,7 +10,7 @@ use tokio::net::TcpStream;
 
 use super::Connection;
 use crate::harness::{
-    Cluster, PATIENCE,
+    Cluster, Options, PATIENCE,
     controlled_clocks::{self, StoppableClock},
     inside, until,
 };
@@ -118,9 +118,105 @@ async fn a_pipeline_shows_no_pointer_before_its_data() {
     .await;
 }
 
+/// A cluster whose transactions can have 16 384 keys, and that a test may flush.
+async fn small_cluster(nodes: usize) -> Cluster {
+    let options = Options::default()
+        .setting("cluster.slots", 64)
+        .setting("server.cache.max_memory", "256MiB");
+    let cluster = Cluster::start(nodes, options).await;
+    if nodes > 1 {
+        cluster.wait_until_safe().await;
+    }
+    cluster
+}
+
+/// A command on keys with these numbers. With a value, each key is followed by it.
+fn on_keys(name: &str, numbers: std::ops::Range<usize>, value: Option<&str>) -> String {
+    let pairs = numbers.flat_map(|it| [Some(format!("k{it}")), value.map(str::to_owned)]);
+    let words = Vec::from_iter([name.to_owned()].into_iter().chain(pairs.flatten()));
+    let encoded = words.iter().map(|it| format!("${}\r\n{it}\r\n", it.len()));
+    format!("*{}\r\n{}", words.len(), String::from_iter(encoded))
+}
+
 #[tokio::test]
-async fn a_script_scans_and_deletes_more_keys_than_one_transaction_blocks() {
-    const KEYS: usize = 10_500;
+async fn readers_see_exactly_one_of_two_concurrently_reloaded_tables() {
+    let cluster = small_cluster(3).await;
+    let reload = async |node: usize, name: &str, rounds: usize| {
+        let mut connection = Connection::to(&cluster[node]).await;
+        let commands =
+            format!("MULTI\r\nFLUSHDB\r\nMSET {name}1 1 {name}2 1\r\nDBSIZE\r\nEXEC\r\n");
+        let replies = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n+OK\r\n:2\r\n";
+        for _ in 0..rounds {
+            connection.expect(&commands, replies).await;
+        }
+    };
+    reload(0, "a", 1).await;
+    let mut reader = Connection::to(&cluster[2]).await;
+    read_during(join(reload(0, "a", 10), reload(1, "b", 10)), async || {
+        let found = numbers(&mut reader, ["a1", "a2", "b1", "b2"]).await;
+        assert!(matches!(found, [1, 1, 0, 0] | [0, 0, 1, 1]), "{found:?}");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_flush_succeeds_while_all_nodes_update_keys() {
+    let cluster = small_cluster(3).await;
+    let has_ended = AtomicBool::new(false);
+    let updates = cluster.nodes().iter().enumerate().map(async |(it, node)| {
+        let mut connection = Connection::to(node).await;
+        while !has_ended.load(Relaxed) {
+            connection.line(&format!("INCR counter:{it}")).await;
+        }
+    });
+    let flushes = async {
+        let mut connection = Connection::to(&cluster[0]).await;
+        for _ in 0..10 {
+            assert_eq!(connection.line("FLUSHDB").await, "+OK");
+        }
+        has_ended.store(true, Relaxed);
+    };
+    join(join_all(updates), flushes).await;
+}
+
+#[tokio::test]
+async fn beyond_the_limit_of_keys_only_reads_and_deletes_are_executed() {
+    const KEYS: usize = 16_385;
+    let cluster = small_cluster(1).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let (all, queued) = (on_keys("MSET", 0..KEYS, Some("1")), "+OK\r\n+QUEUED\r\n");
+    let in_multi = |command: &str| format!("MULTI\r\n{command}EXEC\r\n");
+    for (commands, replies) in [(all.clone(), ""), (in_multi(&all), queued)] {
+        connection.expect(commands, replies).await;
+        let error = connection.next_line().await;
+        assert!(
+            error.contains("16385 keys, and the limit is 16384"),
+            "{error}"
+        );
+    }
+    assert_eq!(connection.line("EXISTS k0 k16384").await, ":0");
+
+    for half in [0..9000, 9000..KEYS] {
+        let command = on_keys("MSET", half, Some("1"));
+        connection.expect(command, "+OK\r\n").await;
+    }
+    let reload = "MULTI\r\nFLUSHDB\r\nSET new 1\r\nEXEC\r\n";
+    connection
+        .expect(reload, format!("{queued}+QUEUED\r\n"))
+        .await;
+    let error = connection.next_line().await;
+    assert!(error.contains("the limit is 16384"), "{error}");
+    for name in ["EXISTS", "DEL"] {
+        let commands = in_multi(&on_keys(name, 0..KEYS, None));
+        let replies = format!("{queued}*1\r\n:{KEYS}\r\n");
+        connection.expect(commands, replies).await;
+    }
+    assert_eq!(connection.line("EXISTS k0 k16384 new").await, ":0");
+}
+
+#[tokio::test]
+async fn a_script_scans_and_deletes_more_keys_than_a_transaction_can_have() {
+    const KEYS: usize = 16_500;
     let config = inside::configuration(&[
         ("cluster.slots", "512"),
         ("cluster.bootstrap_wait", "100ms"),

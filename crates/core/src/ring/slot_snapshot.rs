@@ -8,7 +8,7 @@
 
 use std::sync::{
     Arc, PoisonError, RwLock, RwLockReadGuard,
-    atomic::{AtomicBool, Ordering},
+    atomic::{AtomicBool, AtomicU64, Ordering},
 };
 
 use arc_swap::ArcSwap;
@@ -327,6 +327,7 @@ pub struct PublishedSlots {
     /// For each slot, whether this node has answered operations while it carried an earlier configuration, since the
     /// last [`take_carried`](Self::take_carried).
     carried: Box<[AtomicBool]>,
+    generation: AtomicU64,
 }
 
 impl PublishedSlots {
@@ -335,6 +336,7 @@ impl PublishedSlots {
             snapshot: ArcSwap::default(),
             rounds: RwLock::default(),
             carried: (0..slots).map(|_| AtomicBool::new(false)).collect(),
+            generation: AtomicU64::new(0),
         }
     }
 
@@ -435,7 +437,13 @@ impl PublishedSlots {
     pub fn publish(&self, snapshot: SlotSnapshot, first: impl FnOnce(&SlotSnapshot)) {
         let _no_rounds = self.rounds.write().unwrap_or_else(PoisonError::into_inner);
         first(&snapshot);
+        self.generation.fetch_add(1, Ordering::SeqCst);
         self.snapshot.store(Arc::new(snapshot));
+    }
+
+    /// A number that rises just before each new snapshot becomes visible.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::SeqCst)
     }
 
     /// Returns and clears the slot's flag in `carried`. The flag is set if this node has answered operations on the

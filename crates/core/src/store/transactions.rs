@@ -36,6 +36,7 @@ impl Store {
         ballot: (Version, bool),
         now_millis: u64,
     ) -> Result<(Lookup, Option<Arc<ReceiptList>>), NotPromised> {
+        self.flush_up_to(ballot.0);
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
         let promised = self.promise_in(

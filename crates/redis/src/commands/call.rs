@@ -17,7 +17,7 @@ use super::{
 use crate::{
     collections::Collection,
     key::Database,
-    store::Value,
+    store::{Class, Value},
     tree::Tree,
     update::{Effect, Function, Input},
     version::{DRIFT_MAX_MILLIS, Stamp, Version},
@@ -40,6 +40,10 @@ type CountListed = dyn Fn(&Value) -> Option<usize> + Send + Sync;
 #[derive(Clone)]
 pub struct Call {
     pub is_write: bool,
+    /// Whether the changes of the command may use the reserve of a full store.
+    pub(super) allows_oom: bool,
+    /// Whether a value that the command creates has the class of a lock.
+    pub(super) creates_lock: bool,
     /// Whether the command only reads one element, or a property of the value.
     pub reads_one: bool,
     /// Whether the command uses only [`Entry::add_to`], and so needs no copy of the value to undo a failure.
@@ -168,6 +172,8 @@ impl Call {
         let command = command.clone();
         Self {
             is_write: false,
+            allows_oom: false,
+            creates_lock: false,
             reads_one: false,
             only_adds: false,
             parsed: Arc::new(ParsedCall {
@@ -224,6 +230,30 @@ impl Call {
 
     #[inline]
     fn execute(&self, entries: &mut Entries<'_>) -> Reply {
+        if self.allows_oom || self.creates_lock {
+            return self.execute_with_retention(entries);
+        }
+        self.run(entries)
+    }
+
+    /// Executes the command, and applies `allows_oom` and `creates_lock` to its changes.
+    fn execute_with_retention(&self, entries: &mut Entries<'_>) -> Reply {
+        let before = entries.iter().map(|it| (it.exists(), it.denied_changes()));
+        let before: SmallVec<[_; 2]> = before.collect();
+        let reply = self.run(entries);
+        for (key, (existed, denied_changes)) in before.into_iter().enumerate() {
+            if self.allows_oom {
+                entries[key].allow_changes_after(denied_changes);
+            }
+            if self.creates_lock && !existed {
+                entries[key].set_class(Class::Lock);
+            }
+        }
+        reply
+    }
+
+    #[inline]
+    fn run(&self, entries: &mut Entries<'_>) -> Reply {
         let apply = &self.parsed.apply;
         if self.is_write && !self.only_adds {
             entries.attempt(apply)
@@ -241,7 +271,7 @@ impl Call {
         self.apply(&mut Entries::new(std::slice::from_mut(entry), &places))
     }
 
-    fn is_any_of(&self, names: &[&str]) -> bool {
+    pub(super) fn is_any_of(&self, names: &[&str]) -> bool {
         let name = self.parsed.command.get(0);
         names
             .iter()
@@ -294,6 +324,11 @@ impl Call {
     /// Whether the command is the read of a backup, which does not count as an access.
     pub fn is_backup(&self) -> bool {
         self.parsed.count_listed.is_some() && self.is_any_of(&["dumpex"])
+    }
+
+    /// Whether the command only deletes its keys.
+    pub fn is_delete(&self) -> bool {
+        self.is_any_of(&["del", "unlink"])
     }
 
     /// Whether the command only changes the expiry of its key.
@@ -429,6 +464,14 @@ impl ReplyLimit {
         let reply = command();
         self.count(&reply);
         reply
+    }
+
+    /// The error of a transaction that has exceeded the limit.
+    pub const fn fault(&self) -> Fault {
+        Fault::ReplyBytes {
+            bytes: self.bytes,
+            max: self.bytes_max,
+        }
     }
 
     /// Counts a reply.

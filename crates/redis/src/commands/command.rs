@@ -121,6 +121,12 @@ pub enum Question {
     Channels(ChannelCommand),
 }
 
+impl Question {
+    pub const fn is_flush(&self) -> bool {
+        matches!(self, Self::Flush | Self::FlushAll)
+    }
+}
+
 /// A command that concerns the subscribers of all nodes.
 #[derive(Clone, Debug)]
 pub enum ChannelCommand {
@@ -190,8 +196,8 @@ pub enum About {
     /// The descriptions of these commands, or of all.
     Commands(Option<Vec<String>>),
     CommandCount,
-    /// WAIT.
-    Replicas,
+    /// WAIT, with the number of replicas to wait for, and the timeout unless it is unlimited.
+    Replicas(i64, Option<Duration>),
     /// A fixed reply.
     Fixed(Reply),
 }

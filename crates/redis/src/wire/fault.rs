@@ -181,9 +181,30 @@ pub enum Fault {
     )]
     LargeReplies,
     #[error(
-        "ERR shard-cache: the values of a transaction or of a command on several keys can have at most {mib} MiB together"
+        "ERR shard-cache: the values of a transaction or of a command on several keys can have at most {mib} MiB together: \
+         they have at least {bytes} bytes"
     )]
-    LargeValues { mib: usize },
+    LargeValues { bytes: usize, mib: usize },
+    /// Like [`Self::LargeReplies`], whose text nodes compare, but with the sizes.
+    #[error(
+        "{}: they have at least {bytes} bytes, and the limit is {max}",
+        Self::LargeReplies
+    )]
+    ReplyBytes { bytes: usize, max: usize },
+    #[error(
+        "ERR transaction exceeds maximum allowed size: it has {count} keys, and the limit is {max}. Split it, or use a pipeline \
+         without MULTI"
+    )]
+    LargeTransaction { count: usize, max: usize },
+    #[error(
+        "ERR transaction exceeds maximum allowed size: with those that it flushes, it has at least {count} keys, and the limit is \
+         {max}. Flush outside the transaction"
+    )]
+    LargeFlush { count: usize, max: usize },
+    #[error(
+        "MASTERDOWN shard-cache: overloaded, not applied (large transactions use this node's budget of {max} keys)"
+    )]
+    NoKeyBudget { max: usize },
     #[error("ERR shard-cache: the scripts of a transaction take too long")]
     SlowScripts,
     #[error(
@@ -243,10 +264,13 @@ impl Fault {
         }
     }
 
-    /// Whether `reply` is [`Self::LargeReplies`] or [`Self::LargeValues`].
+    /// Whether `reply` is [`Self::LargeReplies`], [`Self::ReplyBytes`] or [`Self::LargeValues`].
     pub fn is_size_of_transaction(reply: &Reply) -> bool {
-        Self::LargeReplies.is_in(reply)
-            || matches!(reply, Reply::Error(text) if text.starts_with("ERR shard-cache: the values of a transaction"))
+        const STARTS: [&str; 2] = [
+            "ERR shard-cache: the replies of a transaction",
+            "ERR shard-cache: the values of a transaction",
+        ];
+        matches!(reply, Reply::Error(text) if STARTS.iter().any(|it| text.starts_with(it)))
     }
 
     /// Whether `reply` is this error, in encoded form or not.

@@ -8,9 +8,11 @@
 //! An atomic update can read a value before the flush and write its result after it, which would restore flushed data.
 //! Each update runs under a version, its *ballot*, and owners promise to store nothing older for its key. When owners
 //! answer a flush, they therefore return the highest ballot that they have promised. If this ballot is above the flush
-//! version, the coordinator repeats the flush with a higher version. The new version is slightly ahead of the clock, so
-//! that it is also above the ballots of updates that start while the flush is on its way to the owners. Otherwise,
-//! frequent updates could force one repetition after another.
+//! version, the coordinator repeats the flush with a higher version.
+//!
+//! An owner that has applied a flush raises the ballots of all nodes above it, so frequent updates could force one repetition
+//! after another. The version of a repetition is therefore ahead of the clocks, and the coordinator first *announces* it, which
+//! advances no clock. Each owner then applies the flush before it promises a higher ballot.
 
 use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
@@ -19,20 +21,21 @@ use xxhash_rust::xxh3::xxh3_64;
 use super::{
     Keyspace, Scope,
     query::{NEAREST_WAIT_MAX, Recipients},
-    tally::Quorum,
+    tally::{Quorum, Tally},
 };
 use crate::{
     clock::Monotonic,
     coordinator::{RequestError, Unavailable},
-    key::{DATABASES, Slot},
+    key::{DATABASES, Database, Slot},
+    protocol::Feature,
     ring::RingMember,
     survey::SurveyKind,
     telemetry::Op,
-    version::Version,
+    version::{Stamp, Version},
 };
 
 /// How far the version of a repeated flush is ahead of the clock, in milliseconds. The lead starts at `AHEAD_MILLIS`
-/// and doubles with each repetition, up to `AHEAD_MILLIS_MAX`. Owners reject versions more than 500 ms ahead of their
+/// and quadruples with each repetition, up to `AHEAD_MILLIS_MAX`. Owners reject versions more than 500 ms ahead of their
 /// clocks. The maximum stays well below that, because clocks differ.
 const AHEAD_MILLIS: u64 = 10;
 const AHEAD_MILLIS_MAX: u64 = 160;
@@ -83,9 +86,16 @@ impl Keyspace {
             .await?;
         let mut ahead_millis = 0;
         loop {
-            let version = self.version_ahead(ahead_millis);
+            let announcement = (ahead_millis > 0).then(|| self.announcement()).flatten();
+            let version = match announcement {
+                Some(_) => self.version_to_announce(ahead_millis),
+                None => self.version_ahead(ahead_millis),
+            };
             let databases = scope.databases().into_iter();
-            let flushed = databases.map(|database| (database, version)).collect();
+            let flushed = Vec::from_iter(databases.map(|database| (database, version)));
+            if let Some(tally) = announcement {
+                self.announce(tally, flushed.clone(), deadline).await;
+            }
             let subject = SurveyKind::Flush(flushed);
             let queried = self
                 .query_all_slots(&subject, Quorum::Flush, deadline)
@@ -116,6 +126,10 @@ impl Keyspace {
                 self.schedule_repair(coverage.answered);
                 return Ok(());
             }
+            if self.context.clock.monotonic() >= deadline {
+                let (stored, needed) = (0, 1);
+                return Err(RequestError::WriteTimeout { stored, needed });
+            }
             self.context.metrics.restamps.inc();
             if let Some(promised) = coverage.promised {
                 let clock = &self.context.clock;
@@ -129,7 +143,7 @@ impl Keyspace {
                     clock.sleep(Duration::from_millis(AHEAD_MILLIS)).await;
                 }
             }
-            ahead_millis = (ahead_millis * 2).clamp(AHEAD_MILLIS, AHEAD_MILLIS_MAX);
+            ahead_millis = (ahead_millis * 4).clamp(AHEAD_MILLIS, AHEAD_MILLIS_MAX);
         }
     }
 
@@ -151,8 +165,8 @@ impl Keyspace {
             attempts += 1;
             let mut tally = self.tally(quorum, incomplete.iter().copied())?;
             let recipients = match quorum {
-                Quorum::One | Quorum::Read if attempts == 1 => Recipients::Needed,
-                Quorum::One | Quorum::Read | Quorum::Flush => Recipients::All,
+                Quorum::Read if attempts == 1 => Recipients::Needed,
+                Quorum::Read | Quorum::Reachable | Quorum::Flush => Recipients::All,
             };
             let left = deadline.saturating_sub(clock.monotonic());
             let time = match recipients {
@@ -194,6 +208,43 @@ impl Keyspace {
         let wall_millis = self.context.clock.wall_millis();
         let stamp = self.context.hybrid.stamp(wall_millis + millis);
         Version::new(stamp, self.context.process.load(Ordering::Acquire))
+    }
+
+    /// Like [`Self::version_ahead`], but does not advance the clock.
+    fn version_to_announce(&self, millis: u64) -> Version {
+        let wall_millis = self.context.clock.wall_millis();
+        let present_millis = self.context.hybrid.now(wall_millis).millis();
+        let stamp = Stamp::new((wall_millis + millis).max(present_millis + 1), 0);
+        Version::new(stamp, self.context.process.load(Ordering::Acquire))
+    }
+
+    /// The tally for an announcement. It has only one slot for each owner, so that the announcement arrives early. `None` if a
+    /// member does not support announcements.
+    fn announcement(&self) -> Option<Tally> {
+        if !Feature::Safeguards.is_supported_by_all(&self.context.view.borrow()) {
+            return None;
+        }
+        let (snapshot, mut listed) = (self.context.map.snapshot.load(), BTreeSet::new());
+        let slots = snapshot.slots().filter(|slot| {
+            let owners = snapshot.configuration(*slot).map(|it| it.owners());
+            let owners = owners.into_iter().flatten();
+            owners.filter(|owner| listed.insert(**owner)).count() > 0
+        });
+        self.tally(Quorum::Flush, slots).ok()
+    }
+
+    /// Announces a flush to all owners. If one misses the announcement, the flush may need another repetition.
+    async fn announce(
+        &self,
+        mut tally: Tally,
+        flushed: Vec<(Database, Version)>,
+        deadline: Monotonic,
+    ) {
+        let now = self.context.clock.monotonic();
+        let until = now + NEAREST_WAIT_MAX.min(deadline.saturating_sub(now) / 3);
+        let subject = SurveyKind::AnnouncedFlush(flushed);
+        self.query(&mut tally, Recipients::All, &subject, until)
+            .await;
     }
 
     /// Makes sure that owners that have not answered learn of the flush.

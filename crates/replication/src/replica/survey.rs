@@ -7,7 +7,7 @@ use crate::{
     key::{Database, Slot},
     ring::slot::Vote,
     survey::{Survey, SurveyKind, SurveyResult},
-    version::Version,
+    version::{DRIFT_MAX_MILLIS, Version},
 };
 
 impl Replica {
@@ -40,16 +40,38 @@ impl Replica {
             SurveyKind::Keys(wanted) => result.keys = self.store.keys(voting, wanted, now_millis),
             SurveyKind::Count(database) => {
                 let slots: Vec<Slot> = voting.collect();
-                result.count = self.store.count(&slots, *database, now_millis);
+                let all = survey.slots.iter().map(|(slot, _)| *slot);
+                let counts = self.store.count_by_slot(all, *database, now_millis);
+                result.count = match &counts {
+                    Some(counts) => {
+                        let voting = counts.iter().zip(&before).filter(|it| it.1.is_some());
+                        voting.map(|(count, _)| u64::from(count.keys)).sum()
+                    }
+                    None => self.store.count(&slots, *database, now_millis),
+                };
+                result.digests = counts.iter().flatten().map(|it| it.raw()).collect();
             }
             SurveyKind::Flush(flushed) => {
+                // `may_flush` advances the clock, and thus the versions of concurrent updates, beyond the flush.
+                let announced =
+                    (self.store).complete_announced_flush(flushed, self.snapshot.generation());
                 if self.wal.check_writable().is_err() || !self.may_flush(survey, flushed, now) {
                     return SurveyResult {
                         votes: vec![None; survey.slots.len()],
                         ..result
                     };
                 }
-                result.promised = self.store.flush(flushed);
+                let promised = self.store.flush(flushed);
+                result.promised = announced.unwrap_or(promised);
+            }
+            SurveyKind::AnnouncedFlush(flushed) => {
+                let latest = now.wall_millis + DRIFT_MAX_MILLIS;
+                if self.wal.check_writable().is_ok()
+                    && self.shares_any_root(survey)
+                    && flushed.iter().all(|it| it.1.stamp.millis() <= latest)
+                {
+                    (self.store).announce_flush(flushed, self.snapshot.generation());
+                }
             }
             SurveyKind::Seal(version) => {
                 let has_vote = before.iter().any(Option::is_some);
@@ -85,10 +107,13 @@ impl Replica {
     /// coordinator with unrelated data cannot delete them, at least one slot must have the same root (origin of its
     /// data) on both nodes. The node also rejects a flush whose version is too far ahead of the local clock.
     fn may_flush(&self, survey: &Survey, flushed: &[(Database, Version)], now: Now) -> bool {
-        let mut slots = survey.slots.iter();
-        let shares_root = slots
-            .any(|(slot, configuration)| self.snapshot.root(*slot) == Some(configuration.root));
         let mut versions = flushed.iter().map(|(_, version)| *version);
-        shares_root && versions.all(|version| self.admit(version, now.wall_millis).is_ok())
+        self.shares_any_root(survey)
+            && versions.all(|version| self.admit(version, now.wall_millis).is_ok())
+    }
+
+    fn shares_any_root(&self, survey: &Survey) -> bool {
+        let mut slots = survey.slots.iter();
+        slots.any(|(slot, configuration)| self.snapshot.root(*slot) == Some(configuration.root))
     }
 }

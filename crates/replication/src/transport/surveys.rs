@@ -54,6 +54,9 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
         SurveyKind::Flush(flushed) => Some(WireSubject::Flush(Flush {
             flushed: encode_flushed(flushed),
         })),
+        SurveyKind::AnnouncedFlush(flushed) => Some(WireSubject::AnnouncedFlush(Flush {
+            flushed: encode_flushed(flushed),
+        })),
         SurveyKind::Seal(version) => Some(WireSubject::Seal(encode_ballot(*version))),
     };
     let configurations = configurations.values.into_iter();
@@ -94,6 +97,9 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
             }),
             Some(WireSubject::Count(number)) => SurveyKind::Count(database(number)?),
             Some(WireSubject::Flush(flush)) => SurveyKind::Flush(decode_flushed(&flush.flushed)),
+            Some(WireSubject::AnnouncedFlush(flush)) => {
+                SurveyKind::AnnouncedFlush(decode_flushed(&flush.flushed))
+            }
             Some(WireSubject::Seal(version)) => SurveyKind::Seal(decode_ballot(version)),
         },
     })

@@ -232,7 +232,7 @@ fn count_of(question: &Question) -> Option<&ChannelCommand> {
 }
 
 /// The cursor in a page of SCAN, as a number and as text. `None` for the last page and for an error.
-fn next_cursor(reply: &Reply) -> Option<(u64, Bytes)> {
+pub(in crate::resp) fn next_cursor(reply: &Reply) -> Option<(u64, Bytes)> {
     let Reply::Array(page) = reply else {
         return None;
     };

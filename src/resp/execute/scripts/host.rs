@@ -1,6 +1,6 @@
 //! Executes the commands that scripts call.
 
-use std::sync::Arc;
+use std::{collections::BTreeMap, sync::Arc};
 
 use bytes::Bytes;
 
@@ -18,12 +18,16 @@ use crate::{
             call::Call,
             command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
             entry::{Context, Entry},
+            full_store::ScriptWrites,
             scanning::ScanOptions,
             table,
         },
         execute::{
-            errors::refused, node_commands, pending_keys, requests::key_of,
-            transaction_limits::MESSAGE_BYTES_MAX, workspace::Workspace,
+            errors::refused,
+            node_commands, pending_keys,
+            requests::key_of,
+            transaction_limits::{KEY_BYTES, MESSAGE_BYTES_MAX},
+            workspace::Workspace,
         },
         scripts::lua::Host,
         wire::{
@@ -44,6 +48,8 @@ const LARGE_WORKSPACE_BYTES: usize = 1 << 20;
 pub(in crate::resp) struct TransactionState {
     pub(in crate::resp) workspace: Workspace,
     pub(in crate::resp) answers: Answers,
+    /// The owners' replies to the transaction's own commands on all keys, by the place of the command.
+    pub(in crate::resp) cluster_replies: BTreeMap<usize, Reply>,
     /// The messages to publish after the changes are stored, and their size.
     pub(in crate::resp) messages: Vec<ChannelCommand>,
     pub(in crate::resp) message_bytes: usize,
@@ -60,8 +66,9 @@ impl TransactionState {
     /// Reserves the memory of a large workspace, with a half more for the overhead of the allocator.
     pub(in crate::resp) fn reserve_memory(&mut self) {
         let bytes = self.workspace.bytes();
+        let bytes = bytes + bytes / 2 + self.workspace.len() * KEY_BYTES;
         if bytes > LARGE_WORKSPACE_BYTES {
-            self.reservation.raise_to(bytes + bytes / 2);
+            self.reservation.raise_to(bytes);
         }
     }
 
@@ -69,6 +76,7 @@ impl TransactionState {
         Self {
             workspace: Workspace::new(context),
             answers: Answers::default(),
+            cluster_replies: BTreeMap::new(),
             messages: Vec::new(),
             message_bytes: 0,
             events: Vec::new(),
@@ -112,6 +120,7 @@ pub(super) struct SingleKey {
     pub(super) name: Bytes,
     pub(super) entry: Entry,
     pub(super) is_read_only: bool,
+    pub(super) writes: ScriptWrites,
     /// The script called a command that needs more than its declared key. Its result is discarded, and it runs again as
     /// a transaction.
     pub(super) needs_more: bool,
@@ -124,7 +133,8 @@ impl Host for SingleKey {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(ParsedCommand::Call(call)) if call.uses_only(&self.name) => {
+            Ok(ParsedCommand::Call(mut call)) if call.uses_only(&self.name) => {
+                self.writes.adapt(&mut call);
                 let reply = call.apply_to_one(&mut self.entry);
                 let value_bytes = self.entry.accessed_bytes();
                 self.work.note_command(&call, value_bytes, &reply);
@@ -167,6 +177,7 @@ pub(super) struct Keyspace {
     pub(super) database: Database,
     pub(super) access: Access,
     pub(super) is_read_only: bool,
+    pub(super) writes: ScriptWrites,
     pub(super) state: TransactionState,
 
     /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
@@ -271,7 +282,10 @@ impl Host for Keyspace {
     fn call(&mut self, command: Arguments) -> Reply {
         match parse_in_script(&command, self.is_read_only) {
             Err(fault) => fault.into(),
-            Ok(ParsedCommand::Call(call)) => self.apply(&call).unwrap_or_else(|it| refused(&it)),
+            Ok(ParsedCommand::Call(mut call)) => {
+                self.writes.adapt(&mut call);
+                self.apply(&call).unwrap_or_else(|it| refused(&it))
+            }
             Ok(ParsedCommand::Cluster(question)) => {
                 match authorize_question(&self.access, &question) {
                     Ok(()) => self.ask(question, &command),

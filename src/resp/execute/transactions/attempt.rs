@@ -1,5 +1,6 @@
 //! An *attempt* reads the keys of a group of transactions, runs them until nothing is missing, and commits the changes.
 
+mod all_keys;
 mod kills;
 mod reads;
 mod tracking;
@@ -40,7 +41,7 @@ pub(super) struct Plan {
     pub(super) is_optimistic: bool,
     /// Whether to read this node's own copies, where it has them.
     pub(super) uses_copies: bool,
-    /// The keys that the scripts of the last attempt have read. The next one leases them at once.
+    /// The keys that the scripts or the flushes of the last attempt have found. The next one leases them at once.
     pub(super) keys: Vec<(Key, Need)>,
     /// Whether the runs need a separate thread.
     pub(super) is_long: bool,
@@ -124,10 +125,16 @@ impl<'a> GroupAttempt<'a> {
             let place = state.workspace.declare(&key);
             state.workspace.request(place, need);
         }
+        // A transaction with questions has a group of its own.
+        let has_questions = group.first().has_questions();
+        if has_questions {
+            self.request_flush_markers(&mut state.workspace);
+        }
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
 
-        let uses_copies = self.plan.uses_copies && !route.notes_reads(group.first());
+        let uses_copies =
+            self.plan.uses_copies && !has_questions && !route.notes_reads(group.first());
         state.workspace.copies = route
             .guard
             .coordinator
@@ -138,6 +145,9 @@ impl<'a> GroupAttempt<'a> {
         let is_speculative = !self.plan.is_long && state.workspace.read_copies()?;
         if !is_speculative {
             self.load(&mut state, true).await?;
+        }
+        if has_questions {
+            Box::pin(self.load_all_keys(&mut state)).await?;
         }
         // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
         state
@@ -150,6 +160,9 @@ impl<'a> GroupAttempt<'a> {
             never = renewal => match never {},
         };
         self.prevent_kills()?;
+        if has_questions {
+            self.change_flush_markers(&mut state.workspace);
+        }
         let events = std::mem::take(&mut state.events);
         let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
         self.commit(state).await?;
@@ -284,7 +297,8 @@ impl<'a> GroupAttempt<'a> {
         }
 
         let keys = workspace.take_keys(may_write);
-        if has_scripts && deletes::needs_parts(&keys) {
+        let keys_max = self.requests.route.port.key_budget.keys_max();
+        if has_scripts && deletes::needs_parts(&keys, keys_max) {
             self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;

@@ -67,10 +67,9 @@ impl Job {
     pub(super) fn new(part: Arc<Part>, requests: Requests, recipient: Recipient) -> Self {
         let hashes = part.hashes();
         let coordinator = &requests.route.guard.coordinator;
-        let is_alone = part
-            .members
-            .iter()
-            .any(|it| requests.route.notes_reads(&it.transaction));
+        let is_alone = part.members.iter().any(|it| {
+            it.transaction.has_questions() || requests.route.notes_reads(&it.transaction)
+        });
         Self {
             forwards: (!is_alone && part.forward.is_none()).then_some(0),
             think_time: part.forward.is_none().then(|| {

@@ -16,8 +16,6 @@ pub(super) type KeyGroups<'a> = Vec<(&'a Key, Vec<usize>)>;
 pub(in crate::resp::execute) enum TransactionPath<'a> {
     /// Synchronously on the store, because only this node owns the keys.
     SingleOwner,
-    /// The transaction has questions, such as KEYS. The commands between two questions are a transaction of their own.
-    InParts,
     /// The commands on each key are one atomic update of that key.
     ByKey(KeyGroups<'a>),
     /// The transaction only reads, and takes no leases. If its keys keep changing, it is scheduled.
@@ -35,12 +33,9 @@ impl Route {
         is_single_owner: bool,
         now: Monotonic,
     ) -> TransactionPath<'a> {
-        let is_question = |item: &Item| matches!(item, Item::Ask(..));
-        if transaction.items.iter().any(is_question) {
-            return TransactionPath::InParts;
-        }
         if is_single_owner
             && transaction.items.len() <= SINGLE_OWNER_KEYS_MAX
+            && !transaction.has_questions()
             && !transaction.caller.has_events
             && !transaction.needs_watch_check(&self.guard.coordinator)
             && transaction.scripts().all(|script| script.is_known())

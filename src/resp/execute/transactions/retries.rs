@@ -240,11 +240,9 @@ impl Requests {
                     // A long run begins with leases.
                     Err(Unfinished::Long) if group.is_single() && !was_long => {}
                     // The values may be outdated own copies, which only a commit confirms.
-                    Err(Unfinished::Fault(Fault::LargeValues { .. } | Fault::ReplyBytes { .. }))
-                        if group.is_single() && plan.uses_copies =>
-                    {
-                        plan.uses_copies = false
-                    }
+                    Err(Unfinished::Fault(
+                        Fault::LargeValues { .. } | Fault::ReplyBytes { .. },
+                    )) if group.is_single() && plan.uses_copies => plan.uses_copies = false,
                     other => {
                         *result = other;
                         return Ok(CommandResult::default());

@@ -1,6 +1,6 @@
 //! A *run* executes the commands of transactions once, on the values that have been read so far.
 
-use super::{ClientTransaction, Item};
+use super::{ClientTransaction, Item, questions};
 use crate::{
     collections::kind_of,
     coordinator::{Command, Ttl, transaction::Need},
@@ -128,7 +128,7 @@ pub(in crate::resp::execute) fn run(
     let mut replies = Vec::with_capacity(transaction.items.len());
     for (place, item) in transaction.items.iter().enumerate() {
         if limit.is_exceeded() {
-            return (Err(Fault::LargeReplies), state);
+            return (Err(limit.fault()), state);
         }
         let reply = match item {
             Item::Answer(reply) => reply.clone(),
@@ -136,8 +136,11 @@ pub(in crate::resp::execute) fn run(
             Item::Plain(key, command, form) => {
                 apply_plain(&mut state.workspace, key, command, *form)
             }
-            // Does not occur: `transact_in_parts` executes commands such as KEYS separately.
-            Item::Ask(..) => Reply::Null,
+            Item::Ask(database, question) => questions::apply(
+                &mut state,
+                (place, *database, question),
+                transaction.caller.seed,
+            ),
             Item::Script(script) => match unknown_scripts.binary_search_by_key(&place, |it| it.0) {
                 Ok(index) => unknown_scripts[index].1.clone(),
                 Err(_) => {
@@ -151,7 +154,7 @@ pub(in crate::resp::execute) fn run(
         replies.push(reply);
     }
     let reply = match transaction.is_exec {
-        true if limit.is_exceeded() => return (Err(Fault::LargeReplies), state),
+        true if limit.is_exceeded() => return (Err(limit.fault()), state),
         true => Reply::Array(replies),
         false => replies.pop().unwrap_or(Reply::Null),
     };

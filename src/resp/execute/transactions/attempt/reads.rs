@@ -89,10 +89,10 @@ impl<'a> GroupAttempt<'a> {
 
     /// The keys that will probably change, if their first round should ask for promises.
     fn promised_keys(&self, count: usize) -> Option<HashSet<&'a Key>> {
-        let is_predictable = self
-            .group
-            .transactions()
-            .all(|it| it.watched.is_empty() && it.scripts().next().is_none());
+        // A scan would wait for the locks of its own transaction.
+        let is_predictable = self.group.transactions().all(|it| {
+            it.watched.is_empty() && it.scripts().next().is_none() && !it.has_questions()
+        });
         let changes = |item: &&Item| match item {
             Item::Call(_, call) => call.usually_changes(),
             Item::Plain(_, command, _) => matches!(command, Command::Set { .. }),
