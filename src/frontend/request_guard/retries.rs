@@ -4,10 +4,11 @@
 use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
-    coordinator::{RequestError, RequestOptions},
+    coordinator::{RequestError, RequestOptions, Unavailable},
     frontend::ApiError,
     overload::{Overloaded, Permit},
     telemetry::{Api, ShedReason},
+    update::NotUpdated,
 };
 
 impl RequestGuard {
@@ -57,10 +58,16 @@ impl RequestGuard {
         Err(overloaded)
     }
 
-    /// Whether a request that began at this time has had no effect, because this node was paused or its links were congested.
-    /// The node repeats such a Redis command.
+    /// Whether a request that began at this time has had no effect, because this node was paused, its links were congested,
+    /// or its peers were only slow. The node repeats such a Redis command.
     pub(crate) fn is_delayed(&self, error: &RequestError, began: Monotonic) -> bool {
-        error.is_transient() && self.coordinator.has_delayed(began)
+        let is_late = matches!(
+            error,
+            RequestError::ReadTimeout { .. }
+                | RequestError::Unavailable(Unavailable::Update(NotUpdated::Late))
+        );
+        is_late && self.coordinator.is_connected() && !self.wal.is_behind()
+            || error.is_transient() && self.coordinator.has_delayed(began)
     }
 
     /// Admits requests as a group. Redis commands may wait, which moves their deadline.

@@ -53,6 +53,12 @@ impl Coordinator {
         (self.context.flow.delays).has_delayed(began, self.context.clock.monotonic())
     }
 
+    /// Whether peers answer, and at most one does not.
+    #[must_use]
+    pub fn is_connected(&self) -> bool {
+        self.context.flow.delays.is_connected()
+    }
+
     /// Records that a peer has no open write below this version.
     pub fn note_confirmed(&self, up_to: Version) {
         let retention = &self.context.flow.confirmations.retention;

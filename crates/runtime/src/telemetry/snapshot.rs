@@ -79,7 +79,7 @@ figures! {
         pub fences: u64 => gauge,
         /// Memory of the receipts that let nodes repeat updates. The limit is 1/64 of `server.cache.max_memory`, at least 4 MiB.
         pub receipt_bytes: u64 => gauge,
-        /// How long this node keeps receipts: 4 s, or less at their limit. Below 1 s, the failure of a node can leave outcomes
+        /// How long this node keeps confirmed receipts: 4 s, or less at their limit. Below 1 s, the failure of a node can leave outcomes
         /// unknown.
         pub receipt_window_seconds: f64 => gauge,
 

@@ -21,6 +21,7 @@ pub struct Delays(Mutex<Times>);
 struct Times {
     checked: Option<Monotonic>,
     delayed_until: Option<Monotonic>,
+    is_connected: bool,
 }
 
 impl Times {
@@ -31,11 +32,22 @@ impl Times {
 
 impl Delays {
     /// Records a check of the links.
-    pub(in crate::transport) fn note_check(&self, now: Monotonic, is_congested: bool) {
+    pub(in crate::transport) fn note_check(
+        &self,
+        now: Monotonic,
+        is_congested: bool,
+        is_connected: bool,
+    ) {
         let mut times = lock(&self.0);
+        times.is_connected = is_connected;
         let recovery = (times.pause(now)).map(|it| (it * RECOVERY_FACTOR).min(RECOVERY_MAX));
         let until = recovery.map(|it| now + it).or(is_congested.then_some(now));
         (times.checked, times.delayed_until) = (Some(now), times.delayed_until.max(until));
+    }
+
+    /// Whether peers answered at the last check, and at most one did not.
+    pub fn is_connected(&self) -> bool {
+        lock(&self.0).is_connected
     }
 
     /// Whether a request that began at `began` may have been delayed.

@@ -47,7 +47,8 @@ impl StreamTransport {
         }
         // Writes do not wait for a stalled peer while others answer.
         let is_congested = slow > 0 || stalled > 0 && free == 0;
-        flow.delays.note_check(now, is_congested);
+        let is_connected = slow + free > 0 && slow + free + 1 >= peers.len();
+        flow.delays.note_check(now, is_congested, is_connected);
         let now_millis = node.hybrid.now(node.clock.wall_millis()).millis();
         (flow.confirmations).advance(now_millis, slow + free < peers.len());
         flow.admission.adjust(is_congested)
