@@ -89,7 +89,6 @@ impl Notifications {
                 continue;
             }
             let is_lost = std::mem::replace(&mut peer.is_present, is_present) && !is_present;
-            peer.is_failing |= is_lost;
             peer.withheld.prune();
             peer.expire_messages(now.saturating_sub(REPEAT_TIME));
             if has_new_boot {
@@ -101,6 +100,7 @@ impl Notifications {
             if has_new_boot || is_lost || peer.has_overflowed || (is_cut_off && peer.has_watches) {
                 peer.discard_notices();
                 self.begin_session(state, node);
+                self.peer(state, node).is_failing |= is_lost;
             } else if is_cut_off
                 || ((is_watching || has_subscribers) && now >= peer.called_at + HEARTBEAT)
             {
@@ -439,7 +439,8 @@ impl Notifications {
         let peer = self.peer(&mut state, node);
         let now = self.context.clock.monotonic();
         // Gossip may not know of a new process yet. If it is then cut off, its subscribers wait for `REPEAT_TIME`.
-        let is_new = (request.status).is_some_and(|it| it.uptime_millis < millis(HEARD_TIME));
+        let is_new = !peer.is_present
+            && (request.status).is_some_and(|it| it.uptime_millis < millis(HEARD_TIME));
         let patience = HEARD_TIME + if is_new { REPEAT_TIME } else { Duration::ZERO };
         (peer.heard_at, peer.kept_until) = (Some(now), now + patience);
         let status = Some(self.status_for(started, peer));
