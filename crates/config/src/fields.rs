@@ -162,9 +162,9 @@ sections! {
         #[sample = "128MiB"]
         #[serde(with = "units::optional_size")]
         pub max_value_size: Option<u64> = None,
-        /// `atomic`: commands on several keys are atomic, and a pipeline's writes become visible in their order, except
-        /// for expiry commands and runs of one command. `strict`: all commands of a pipeline take effect in their order.
-        /// `per_key`, which is faster: MSET, DEL, EXEC of independent commands and pipelines treat each key separately.
+        /// `atomic`: commands on several keys are atomic, and a pipeline's writes become visible in their order.
+        /// `strict`: all commands of a pipeline take effect in their order, including reads.
+        /// `per_key`, which is faster: MGET, MSET, DEL, EXEC of independent commands and pipelines treat each key separately.
         pub isolation: Isolation = Isolation::Atomic,
         /// How the node answers read-only commands. quorum: they return every acknowledged write. local: an owner answers
         /// from its own copy, like a Redis replica, and may miss recent writes that other nodes have acknowledged.
