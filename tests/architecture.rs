@@ -31,8 +31,9 @@ const OPEN_LAYERS: [&str; 2] = [LAYERS[0], LAYERS[1]];
 /// The modules of the node, each with the modules that it may import, apart from those of lower `OPEN_LAYERS`.
 const ARROWS: &str = "
 # core
-tree: time
-value: tree
+retention:
+tree: retention time
+value: retention tree
 collections: tree value
 event:
 key:

@@ -149,6 +149,8 @@ pub mod write {
         Proposal = 1,
         /// A plain write or a write-back. The reply NEWER confirms it.
         Valid = 2,
+        /// A proposal that an owner stores only after the previous one of its batch. Since version 21.
+        Chained = 3,
     }
     impl Rule {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -160,6 +162,7 @@ pub mod write {
                 Self::None => "NONE",
                 Self::Proposal => "PROPOSAL",
                 Self::Valid => "VALID",
+                Self::Chained => "CHAINED",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -168,6 +171,7 @@ pub mod write {
                 "NONE" => Some(Self::None),
                 "PROPOSAL" => Some(Self::Proposal),
                 "VALID" => Some(Self::Valid),
+                "CHAINED" => Some(Self::Chained),
                 _ => None,
             }
         }
@@ -1744,7 +1748,7 @@ pub struct SurveyResponse {
     /// For a flush: the highest ballot that was promised for any key.
     #[prost(message, optional, tag = "8")]
     pub promised: ::core::option::Option<Ballot>,
-    /// For a seal: the digest of each slot's values.
+    /// For a seal: the digest of each slot's values. For a count: 32 bits of each slot's digest, and its number of keys.
     #[prost(fixed64, repeated, tag = "9")]
     pub digests: ::prost::alloc::vec::Vec<u64>,
     /// For a seal: the timestamp of each slot's cutoff, or 0.

@@ -23,17 +23,14 @@ use crate::{
     key::{Key, Slot},
     operation::{BATCH_KEYS_MAX, Failure, OperationReply, WriteReply},
     receipts::ReceiptList,
+    replica::chains::POSITION_BITS,
     ring::slot::Configuration,
     store::Record,
     update::{UpdateError, UpdateOutcome},
 };
 
-/// Number of low bits in a token's position byte that select the owner.
-///
-/// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest
-/// byte. It holds the owner's index in the configuration. In a batch of writes, its remaining bits hold the index of
-/// the key.
-const POSITION_BITS: u32 = 3;
+// Each operation contains a token, which matches the reply to its exchange. The position byte is the token's lowest byte. It
+// holds the owner's index in the configuration. In a batch of writes, its remaining bits hold the index of the key.
 const _: () = assert!(BATCH_KEYS_MAX <= 1 << (u8::BITS - POSITION_BITS));
 
 /// The operations of one attempt and the owners' replies to them.

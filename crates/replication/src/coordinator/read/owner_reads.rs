@@ -80,6 +80,7 @@ impl OwnerReads {
                 Some(reply) => {
                     let reply = context.in_flight.check_drift(reply, || now.wall_millis);
                     batch.record_reply(number, reply);
+                    batch.has_own_copies |= group.places.len() == batch.reads.len();
                 }
                 None => dispatch.add(owner, true, operation),
             }

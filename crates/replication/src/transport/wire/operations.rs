@@ -50,7 +50,7 @@ const SHORT_TAG_MAX: u8 = 15;
 /// Values of `Write.rule`.
 const PROPOSAL: u64 = peer::write::Rule::Proposal as u64;
 const VALID: u64 = peer::write::Rule::Valid as u64;
-const CHAINED: u64 = 3;
+const CHAINED: u64 = peer::write::Rule::Chained as u64;
 /// An upper bound of the size of `Write.proposal` with the tags around it, in bytes.
 const BASE_BYTES_MAX: usize = 48;
 /// Typical size of a `KeyRead`, in bytes.
