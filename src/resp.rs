@@ -35,7 +35,11 @@ use self::{
     clients::{Client, Clients},
     commands::entry::Caller,
     connection::{Connection, unread::UnreadBudget},
-    execute::{blocking::Waiters, scripts::BusyScripts, transactions::{budget::KeyBudget, scheduler::Scheduler}},
+    execute::{
+        blocking::Waiters,
+        scripts::BusyScripts,
+        transactions::{budget::KeyBudget, scheduler::Scheduler},
+    },
     scripts::cache::Scripts,
     wire::reply::Protocol,
 };

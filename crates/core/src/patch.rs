@@ -148,7 +148,10 @@ pub fn with_delta(base: &Value, mut delta: &[u8]) -> Option<Value> {
     );
     let (head, rest) = base.flat()?.split_at_checked(prefix)?;
     let tail = &rest[rest.len().checked_sub(suffix)?..];
-    Some(Value::of_flat([head, delta, tail].concat().into(), base.form()))
+    Some(Value::of_flat(
+        [head, delta, tail].concat().into(),
+        base.form(),
+    ))
 }
 
 /// Shows only the size, because values may be personal data and must not appear in logs.

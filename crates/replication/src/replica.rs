@@ -32,8 +32,8 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Absence, Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record,
-        Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
+        Absence, Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants,
+        ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,

@@ -252,7 +252,10 @@ pub(super) async fn flush(cluster: &Cluster, node: u16, database: u8) -> bool {
     matches!(cluster.request(node, PATIENCE, execution).await, Ok(Ok(_)))
 }
 
-pub(super) async fn transact(client: &mut RedisClient, commands: &[Command]) -> Result<Vec<Reply>, Effect> {
+pub(super) async fn transact(
+    client: &mut RedisClient,
+    commands: &[Command],
+) -> Result<Vec<Reply>, Effect> {
     ask(client, &command("MULTI", [])).await?;
     for command in commands {
         ask(client, command).await?;

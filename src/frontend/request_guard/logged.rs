@@ -115,7 +115,12 @@ impl RequestGuard {
 
     /// Waits until `needed` appended bytes are synced, if the reply to this operation requires it. Fails after the request
     /// timeout, or for a Redis write after the longest one. Also returns if the log fails, which [`Self::check_logged`] reports.
-    pub(super) async fn await_disk(&self, api: Api, op: Op, needed: u64) -> Result<(), RequestError> {
+    pub(super) async fn await_disk(
+        &self,
+        api: Api,
+        op: Op,
+        needed: u64,
+    ) -> Result<(), RequestError> {
         let patience = match api == Api::Resp && op.is_write() {
             true => self.limits.max_request_timeout,
             false => self.limits.request_timeout,

@@ -46,8 +46,8 @@ use crate::{
     notifications::{self, Notifications},
     overload::Admission,
     protocol,
-    repair::Agreements,
     receipts::Retention,
+    repair::Agreements,
     replica::Replica,
     resp,
     ring::{

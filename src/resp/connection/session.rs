@@ -31,8 +31,8 @@ use crate::{
         commands::{
             call::{Call, ReplyLimit},
             command::{
-                About, BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain,
-                Question, ReplyMode, SessionCommand,
+                About, BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand,
+                Plain, Question, ReplyMode, SessionCommand,
             },
             entry::Caller,
             plain::plain,

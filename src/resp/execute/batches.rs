@@ -72,7 +72,10 @@ impl Requests {
             Some(results) => results,
             None => Box::pin(self.set_each(sets.clone())).await,
         };
-        if results.iter().any(|it| it.as_ref().is_err_and(|it| self.may_repeat(it))) {
+        if results
+            .iter()
+            .any(|it| it.as_ref().is_err_and(|it| self.may_repeat(it)))
+        {
             let repeats = results
                 .iter_mut()
                 .zip(sets)

@@ -131,7 +131,9 @@ impl Copier {
             return &[];
         };
         for (number, some) in keys.chunks(SETTLED_KEYS_MAX).enumerate() {
-            let settling = some.iter().map(|(key, is_protected)| settle(key.clone(), *is_protected));
+            let settling = some
+                .iter()
+                .map(|(key, is_protected)| settle(key.clone(), *is_protected));
             let results = join_all(settling).await;
             let settled = results.iter().filter(|it| **it).count();
             self.context.metrics.repair_settled.inc_by(settled as u64);

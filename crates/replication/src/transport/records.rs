@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     key::Key,
-    store::{Body, Class, Form, Retention, Record, Value},
+    store::{Body, Class, Form, Record, Retention, Value},
     tree::Tree,
     version::{Stamp, Version},
 };

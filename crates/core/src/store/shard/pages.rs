@@ -345,7 +345,11 @@ impl Pages {
     /// Estimates how many records had been appended to any queue before this one. It orders records of different queues.
     pub(super) fn arrival(&self, location: Location) -> u64 {
         let (page, offset) = location.split();
-        let Page { arrivals: (first, last), bytes, .. } = &self.pages[page];
+        let Page {
+            arrivals: (first, last),
+            bytes,
+            ..
+        } = &self.pages[page];
         let last_offset = bytes.len() - self.head(location).size();
         first + (last - first).saturating_mul(offset as u64) / last_offset.max(1) as u64
     }

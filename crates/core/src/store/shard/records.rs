@@ -13,8 +13,7 @@ use crate::{
     key::{Partitioner, Slot},
     store::{
         Body, ENTRY_OVERHEAD_BYTES, PREFETCHED_KEYS, Record, TOMBSTONE_OVERHEAD_BYTES,
-        prefetch::Prefetch,
-        tier::Tier,
+        prefetch::Prefetch, tier::Tier,
     },
     tree::Tree,
 };

@@ -157,24 +157,20 @@ impl TransactionCoordinator {
             })))) => ForwardOutcome::Executed(replies),
             Some(Ok(Some(Err(UpdateError::Declined)))) => ForwardOutcome::Declined,
             Some(Err(Failure::NotSent | Failure::NotFull)) => ForwardOutcome::SequencerFailed,
-            answer => {
-                match Box::pin(self.decide_forward(id, timeout)).await {
-                    Ok(Some(ReplyRecord {
-                        replies: Some(replies),
-                        ..
-                    })) => ForwardOutcome::Executed(replies),
-                    Ok(Some(_)) if has_failed || answer.is_some() => {
-                        ForwardOutcome::SequencerFailed
-                    }
-                    Ok(Some(_)) => ForwardOutcome::Late,
-                    Ok(None) => return Ok(ForwardOutcome::Unknown),
-                    Err(_) => {
-                        lock(&self.sequencing.lost).push(id);
-                        self.context.fences.add(&id.decision_key());
-                        return Ok(ForwardOutcome::Unknown);
-                    }
+            answer => match Box::pin(self.decide_forward(id, timeout)).await {
+                Ok(Some(ReplyRecord {
+                    replies: Some(replies),
+                    ..
+                })) => ForwardOutcome::Executed(replies),
+                Ok(Some(_)) if has_failed || answer.is_some() => ForwardOutcome::SequencerFailed,
+                Ok(Some(_)) => ForwardOutcome::Late,
+                Ok(None) => return Ok(ForwardOutcome::Unknown),
+                Err(_) => {
+                    lock(&self.sequencing.lost).push(id);
+                    self.context.fences.add(&id.decision_key());
+                    return Ok(ForwardOutcome::Unknown);
                 }
-            }
+            },
         };
         claim.reuse();
         Ok(outcome)

@@ -305,7 +305,11 @@ impl WriteCoordinator {
                 let count = batch.writes.len();
                 batch.release(|_, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
-                        Dispatch::new(&self.context, count, self.context.own_copy_deadline(options))
+                        Dispatch::new(
+                            &self.context,
+                            count,
+                            self.context.own_copy_deadline(options),
+                        )
                     });
                     let kind = write_of(&write.key, &write.record, Origin::Valid);
                     let operation =

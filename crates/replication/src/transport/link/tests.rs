@@ -582,7 +582,10 @@ fn patches_of_large_values_are_deferred_until_the_values_fill_a_batch() {
     for (token, sent) in [(2, vec![]), (3, vec![2])] {
         let mut write = patch_write(token);
         if let Kind::Write { record, .. } = &mut write.kind {
-            record.body = Body::Value(Value::of_flat(vec![0; BATCH_BYTES_MAX / 2].into(), Form::Bytes));
+            record.body = Body::Value(Value::of_flat(
+                vec![0; BATCH_BYTES_MAX / 2].into(),
+                Form::Bytes,
+            ));
         }
         submit(&link, write, at(0), Some(at(1))).unwrap();
         assert_eq!(drained(&link, session, at(0)), sent);
