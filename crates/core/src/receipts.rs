@@ -9,11 +9,11 @@ mod tests;
 
 use bytes::Bytes;
 
-pub use self::retention::Retention;
+pub use self::retention::ReceiptRetention;
 use crate::version::Version;
 
 /// How long owners keep confirmed receipts and notes, in milliseconds. They forget them earlier if they lack the memory.
-/// [`Retention`] keeps unconfirmed ones longer.
+/// [`ReceiptRetention`] keeps unconfirmed ones longer.
 pub const RETENTION_MILLIS: u64 = 4_000;
 /// Maximum size of the replies in a receipt, in bytes. The origin executes a request with larger replies itself.
 pub const REPLIES_BYTES_MAX: usize = 64 * 1024;
@@ -146,7 +146,7 @@ impl ReceiptList {
         });
     }
 
-    /// Drops the receipts that are older than [`Retention::kept_since`].
+    /// Drops the receipts that are older than [`ReceiptRetention::kept_since`].
     pub fn prune(&mut self, kept_since: u64) {
         for old in (self.receipts).extract_if(.., |it| it.ballot.stamp.millis() < kept_since) {
             self.since = self.since.max(old.id);

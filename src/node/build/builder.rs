@@ -46,7 +46,7 @@ use crate::{
     notifications::{self, Notifications},
     overload::Admission,
     protocol,
-    receipts::Retention,
+    receipts::ReceiptRetention,
     repair::Agreements,
     replica::Replica,
     resp,
@@ -201,7 +201,7 @@ impl<'a> Builder<'a> {
         let clocks = Arc::new(PeerClocks::default());
         let process = Arc::new(AtomicU64::new(self.process_id.0));
         let outcome_timeout = config.server.limits.max_request_timeout;
-        let retention = Arc::new(Retention::new(outcome_timeout.as_millis() as u64));
+        let retention = Arc::new(ReceiptRetention::new(outcome_timeout.as_millis() as u64));
         let (store, wal) = self.storage(&clock, &retention);
         let map = ClusterMap::new(config.cluster.partitioner());
         let hints = self.hints(&map, &clock);
@@ -266,7 +266,11 @@ impl<'a> Builder<'a> {
     }
 
     /// The store and its log. Without a data directory, the log is disabled.
-    fn storage(&self, clock: &Arc<dyn Clock>, retention: &Arc<Retention>) -> (Arc<Store>, Wal) {
+    fn storage(
+        &self,
+        clock: &Arc<dyn Clock>,
+        retention: &Arc<ReceiptRetention>,
+    ) -> (Arc<Store>, Wal) {
         let (config, directory) = (self.config, self.dependencies.directory.as_ref());
         let wal = directory.map_or_else(Wal::default, |directory| {
             let identity = data_directory::identity(config, &self.name, self.own.boot_id);

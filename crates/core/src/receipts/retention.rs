@@ -23,7 +23,7 @@ const PROMPT_MILLIS: u64 = 400;
 
 /// The confirmations that an owner knows. All times are milliseconds of hybrid time.
 #[derive(Debug)]
-pub struct Retention {
+pub struct ReceiptRetention {
     timeout_millis: u64,
     /// By process id.
     origins: Mutex<BTreeMap<u64, Origin>>,
@@ -39,13 +39,13 @@ struct Origin {
     is_late: bool,
 }
 
-impl Default for Retention {
+impl Default for ReceiptRetention {
     fn default() -> Self {
         Self::new(RETENTION_MILLIS)
     }
 }
 
-impl Retention {
+impl ReceiptRetention {
     /// `timeout_millis` is the longest time for which a write waits for its outcome.
     pub const fn new(timeout_millis: u64) -> Self {
         Self {
@@ -136,7 +136,7 @@ mod tests {
 
     #[test]
     fn a_receipt_stays_until_its_confirmation_or_the_timeout() {
-        let (retention, receipt) = (Retention::new(30_000), at(1_100, 1));
+        let (retention, receipt) = (ReceiptRetention::new(30_000), at(1_100, 1));
         retention.confirm(at(1_000, 1), 1_000);
         retention.confirm(at(20_000, 2), 20_000);
         retention.refresh(20_000, false);
@@ -151,7 +151,7 @@ mod tests {
 
     #[test]
     fn an_origin_that_stays_silent_is_forgotten() {
-        let retention = Retention::new(30_000);
+        let retention = ReceiptRetention::new(30_000);
         retention.confirm(at(1_000, 1), 1_000);
         retention.refresh(40_000, true);
         assert!(!retention.keeps(at(30_000, 2), 40_000));

@@ -35,7 +35,7 @@ fn a_later_request_of_the_origin_outdates_an_earlier_one() {
 #[test]
 fn a_request_stays_outdated_after_its_receipt_is_dropped() {
     let mut list = first().inherit(ballot(11 + RETENTION_MILLIS), Some(ballot(11)));
-    list.prune(Retention::default().kept_since(11 + RETENTION_MILLIS));
+    list.prune(ReceiptRetention::default().kept_since(11 + RETENTION_MILLIS));
     assert_eq!(list.receipts, []);
     assert_eq!(list.state_of(at(10, 1)), RequestState::Outdated);
 }

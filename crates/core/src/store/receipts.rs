@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{
     key::{Key, Slot},
-    receipts::{Note, RETENTION_MILLIS, ReceiptList, Retention},
+    receipts::{Note, RETENTION_MILLIS, ReceiptList, ReceiptRetention},
     sync::lock,
     version::Version,
 };
@@ -43,7 +43,7 @@ impl Store {
 
     /// Lets the store keep receipts until their origins have confirmed them.
     #[must_use]
-    pub fn with_retention(self, retention: &Arc<Retention>) -> Self {
+    pub fn with_retention(self, retention: &Arc<ReceiptRetention>) -> Self {
         for shard in &self.shards {
             lock(shard).set_retention(Arc::clone(retention));
         }

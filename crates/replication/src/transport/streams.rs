@@ -35,7 +35,7 @@ use crate::{
     clock_skew::{PeerClocks, Sample},
     key::Slot,
     operation::{Kind, Operation, OperationReply, OwnUpdate, Substitute},
-    receipts::Retention,
+    receipts::ReceiptRetention,
     replica::Replica,
     ring::{
         RingMember,
@@ -109,7 +109,7 @@ pub struct TransportParts {
     /// The node's current process id.
     pub process: Arc<AtomicU64>,
     /// Decides how long the node's store keeps receipts.
-    pub retention: Arc<Retention>,
+    pub retention: Arc<ReceiptRetention>,
     pub clock: Arc<dyn Clock>,
     /// Runs the tasks of links.
     pub workers: Arc<dyn Workers>,

@@ -10,7 +10,7 @@ use std::{
 use super::{Position, Shard, digest};
 use crate::{
     key::Slot,
-    receipts::{Note, ReceiptList, Retention},
+    receipts::{Note, ReceiptList, ReceiptRetention},
     version::Version,
 };
 
@@ -40,7 +40,7 @@ pub(super) struct ReceiptTable {
     /// The highest ballot of a list that was dropped for lack of memory.
     dropped_early: Version,
     budget_bytes: usize,
-    retention: Arc<Retention>,
+    retention: Arc<ReceiptRetention>,
 }
 
 impl ReceiptTable {
@@ -91,11 +91,11 @@ impl ReceiptTable {
 }
 
 impl Shard {
-    pub(in crate::store) fn retention(&self) -> &Arc<Retention> {
+    pub(in crate::store) fn retention(&self) -> &Arc<ReceiptRetention> {
         &self.receipts.retention
     }
 
-    pub(in crate::store) fn set_retention(&mut self, retention: Arc<Retention>) {
+    pub(in crate::store) fn set_retention(&mut self, retention: Arc<ReceiptRetention>) {
         self.receipts.retention = retention;
     }
 

@@ -1,5 +1,5 @@
 //! Finds a time below which this node has no open write. Its batches *confirm* that time to the owners, which may then forget
-//! the older [receipts](Retention).
+//! the older [receipts](ReceiptRetention).
 //!
 //! Writes are counted in two epochs. When the previous epoch has no open write, the start of the present one is confirmed, and
 //! a new one begins.
@@ -10,7 +10,7 @@ use std::sync::{
 };
 
 use crate::{
-    receipts::Retention,
+    receipts::ReceiptRetention,
     version::{Stamp, Version},
 };
 
@@ -20,7 +20,7 @@ const EPOCH_MILLIS: u64 = 100;
 #[derive(Default)]
 pub struct Confirmations {
     /// The confirmations of all origins, including this node.
-    pub retention: Arc<Retention>,
+    pub retention: Arc<ReceiptRetention>,
     process: Arc<AtomicU64>,
     /// The open writes of each epoch, and the index of the present one.
     open: [AtomicUsize; 2],
@@ -41,7 +41,10 @@ impl Drop for OpenWrites<'_> {
 }
 
 impl Confirmations {
-    pub(in crate::transport) fn new(retention: Arc<Retention>, process: Arc<AtomicU64>) -> Self {
+    pub(in crate::transport) fn new(
+        retention: Arc<ReceiptRetention>,
+        process: Arc<AtomicU64>,
+    ) -> Self {
         Self {
             retention,
             process,
