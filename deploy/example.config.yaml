@@ -64,10 +64,10 @@ server:
     # that is larger or was set below 1MiB.
     # max_value_size: 128MiB
     # `atomic`: commands on several keys are atomic, and a pipeline's writes
-    # become visible in their order, except for expiry commands and runs of one
-    # command. `strict`: all commands of a pipeline take effect in their order.
-    # `per_key`, which is faster: MSET, DEL, EXEC of independent commands and
-    # pipelines treat each key separately.
+    # become visible in their order. `strict`: all commands of a pipeline take
+    # effect in their order, including reads. `per_key`, which is faster: MGET,
+    # MSET, DEL, EXEC of independent commands and pipelines treat each key
+    # separately.
     isolation: atomic
     # How the node answers read-only commands. quorum: they return every
     # acknowledged write. local: an owner answers from its own copy, like a

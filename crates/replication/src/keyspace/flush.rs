@@ -172,7 +172,7 @@ impl Keyspace {
             let time = match recipients {
                 Recipients::Needed => NEAREST_WAIT_MAX.min(left / 3),
                 _ if attempts == 1 => left / 3,
-                _ => left,
+                Recipients::All => left,
             };
             let until = clock.monotonic() + time;
             self.query(&mut tally, recipients, subject, until).await;

@@ -52,7 +52,7 @@ fn held(store: &Store, numbers: impl Iterator<Item = usize>) -> usize {
 fn ordinary_values_evict_no_others_within_half_of_the_limits() {
     for store in stores() {
         let script = Key::new(Database::of_script("digest"));
-        store.write(&script, &value(1), NOW);
+        store.write(&script, value(1), NOW);
         write_all(&store, 0..100, &classed(Class::Lock));
         write_all(&store, 100..VALUES / 2, &classed(Class::Protected));
         write_all(&store, VALUES..3 * VALUES, &value(1));
@@ -144,7 +144,7 @@ fn the_reserve_is_a_sixteenth_of_the_limits() {
         });
         write_all(&store, 0..32, &value(1));
         assert_eq!(
-            store.write(&padded(32), &value(1), NOW),
+            store.write(&padded(32), value(1), NOW),
             Applied::OutOfMemory
         );
         let mut record = value(1);
