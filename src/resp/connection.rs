@@ -303,6 +303,7 @@ impl Connection {
         context: &mut Context<'_>,
     ) -> Poll<io::Result<Event>> {
         loop {
+            self.check_deadline()?;
             self.resume_timer();
             self.window.poll(context);
             if let Some(event) = self.push_replies() {
@@ -312,6 +313,7 @@ impl Connection {
             if let Some(event) = self.start_commands(context) {
                 return Poll::Ready(Ok(event));
             }
+            self.check_deadline()?;
             self.note_finished();
             self.timer.is_paused |= self.out.is_full();
             if std::mem::take(&mut self.has_just_read) && !self.out.is_empty() {
@@ -370,6 +372,19 @@ impl Connection {
         self.is_ended || self.session.is_over
     }
 
+    /// Fails if the connection has unfinished commands after the time that the client has set with DEADLINE.
+    #[inline]
+    fn check_deadline(&self) -> io::Result<()> {
+        let is_late = self.session.deadline.is_some_and(|deadline| {
+            let is_idle = self.window.is_empty() && self.pending.is_empty();
+            !is_idle && self.port.guard.clock.monotonic() > deadline
+        });
+        match is_late {
+            true => Err(io::ErrorKind::TimedOut.into()),
+            false => Ok(()),
+        }
+    }
+
     /// Restarts the deadline for the next commands. Otherwise commands at the end of a long pipeline could time out
     /// before they start.
     fn restart_deadline(&mut self) {
@@ -383,7 +398,7 @@ impl Connection {
     fn start_commands(&mut self, context: &mut Context<'_>) -> Option<Event> {
         loop {
             let event = self.admit_commands(context);
-            if event.is_some() || self.queued.is_empty() {
+            if event.is_some() || self.queued.is_empty() || self.check_deadline().is_err() {
                 return event;
             }
             self.start_queued(context);
@@ -410,6 +425,7 @@ impl Connection {
                 self.restart_deadline();
                 self.note_batch();
             }
+            self.check_deadline().ok()?;
             let choice = self.choose_path(declined)?;
             if let Some(event) = self.start_next(choice, context) {
                 return Some(event);
@@ -427,6 +443,9 @@ impl Connection {
             self.queue_pushes();
         }
         self.parse_up_to(PARSED_MAX);
+        if self.session.serves_all_keys {
+            self.route.serve_all_keys();
+        }
     }
 
     /// Continues the batch of commands that are parsed together, until `count` are pending.

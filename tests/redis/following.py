@@ -14,19 +14,23 @@ import pathlib
 import random
 import re
 import signal
+import socket
 import statistics
 import subprocess
 import sys
+import threading
 import time
 from collections.abc import Iterator
 
 sys.dont_write_bytecode = True
 sys.path.append(str(pathlib.Path(__file__).resolve().parents[1]))
 
+import launcher  # noqa: E402
 import servers  # noqa: E402
 import wire  # noqa: E402
 from launcher import memory_bytes, until  # noqa: E402
 from moving import EXPIRY, Checks, Target, call, compare, connect, contents, fill, parser_for, run_all, url  # noqa: E402
+from relay import relay  # noqa: E402
 from sources import check_populated, meanwhile, move_slot, populate, redis_cluster, sentinel_for  # noqa: E402
 from tally import equal  # noqa: E402
 
@@ -169,6 +173,125 @@ def a_source_that_restarts_empty(target: Target, server: servers.Redis) -> None:
     check_populated(target, 100)
 
 
+def a_source_that_restarts_with_some_keys(target: Target, server: servers.Redis) -> None:
+    # The user `mover` may not run INFO.
+    user = ["--user", "mover", "on", ">secret", "~*", "+@read", "+@connection"]
+    for credentials, saved in (("", 99), ("mover:secret@", 10), ("", 100)):
+        with contextlib.ExitStack() as stack:
+            with server.running("--dir", str(target.folder), "--dbfilename", "some.rdb", *user) as source:
+                populate(source, saved)
+                send(source, "SAVE")
+                populate(source, 100)
+                follower = stack.enter_context(following(target, url(source).replace("//", f"//{credentials}")))
+                follower.expect(IN_SYNC)
+            process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0], "--save", "",
+                                        "--dbfilename", "some.rdb", *user], cwd=target.folder, stdout=subprocess.DEVNULL)
+            stack.callback(servers.end, process)
+            if saved < 100:
+                assert f"it lacks {100 - saved}," in follower.ends(1)
+            else:
+                follower.expect("copied again")
+                follower.stop()
+        check_populated(target, 100)
+
+
+def keys_of_another_team(target: Target, server: servers.Redis) -> None:
+    with server.running() as source, connect(target.nodes[1]) as cache:
+        send(source, "SELECT 3", "SET page 1", "SET reused 1")
+        call(cache, "SELECT", 3)
+        call(cache, "SET", "queue", "theirs")
+        with following(target, url(source)) as follower:
+            follower.expect(IN_SYNC)
+            send(source, "SELECT 3", "DEL reused")
+            until("the deletion", lambda: not call(cache, "EXISTS", "reused").number)
+            call(cache, "SET", "reused", "theirs")
+            send(source, "SET queue 1", "SET reused 1")
+            follower.stop()
+        equal([it.data for it in call(cache, "MGET", "queue", "reused").items], [b"theirs"] * 2)
+
+
+def skipped_keys(target: Target, server: servers.Redis) -> None:
+    with server.running() as source, following(target, url(source)) as follower:
+        follower.expect(IN_SYNC)
+        send(source, "ARSET an-array 0 element")
+        follower.expect("incomplete: 1 skipped")
+        send(source, "DEL an-array")
+        follower.expect(IN_SYNC)
+        follower.stop()
+
+
+def the_order_of_eviction_stays(target: Target, server: servers.Redis) -> None:
+    with server.running("--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0") as source, connect(source) as connection:
+        populate(source, 1)
+        before = call(connection, "OBJECT", "FREQ", "key:0")
+        target.run("import", url(source))
+        equal(call(connection, "OBJECT", "FREQ", "key:0"), before)
+
+
+def a_replica_whose_replication_stalls(target: Target, server: servers.Redis) -> None:
+    flows, clients = threading.Event(), list[socket.socket]()
+
+    def hold_first(_data: bytes, client: socket.socket) -> None:
+        clients[:] = clients or [client]
+        if client is clients[0]:
+            flows.wait()
+
+    flows.set()
+    with (server.running("--repl-diskless-sync-delay", "0") as primary, relay(primary, replies=hold_first) as path,
+          server.running("--replicaof", path[0], str(path[1])) as replica, connect(replica) as connection):
+        until("the replica", lambda: b"master_link_status:up" in call(connection, "INFO").data)
+        with following(target, url(replica)) as follower:
+            follower.expect(IN_SYNC)
+            flows.clear()
+            populate(primary, 100)
+            follower.expect("behind")
+            follower.process.send_signal(signal.SIGINT)
+            follower.expect("waiting until the replica")
+            flows.set()
+            follower.ends(0)
+        check_populated(target, 100)
+        send(primary, "ACL SETUSER default -info")
+        assert "only its primary can tell" in target.run("import", url(replica), code=1)
+
+
+def a_pipeline_that_arrives_late(target: Target, server: servers.Redis) -> None:
+    is_held, is_released = threading.Event(), threading.Event()
+
+    def hold(data: bytes, client: socket.socket) -> None:
+        if b"outdated" in data and not is_held.is_set():
+            client.shutdown(socket.SHUT_RDWR)
+            is_held.set()
+            is_released.wait()
+
+    with server.running() as source, relay(target.nodes[0], requests=hold) as path, connect(target.nodes[0]) as cache:
+        with following(dataclasses.replace(target, nodes=[path]), url(source)) as follower:
+            follower.expect(IN_SYNC)
+            send(source, "SET price outdated")
+            until("the pipeline", is_held.is_set)
+            send(source, "SET price current")
+            follower.stop()
+        assert b"cmd=deadline" in call(cache, "CLIENT", "LIST").data
+        is_released.set()
+        until("the end of the connection", lambda: call(cache, "CLIENT", "LIST").data.count(b"\n") == 1)
+        equal(call(cache, "GET", "price").data, b"current")
+
+
+def cluster_ports(target: Target, server: servers.Redis) -> None:
+    ports = [servers.free_port() for _ in range(3)]
+    flags = [[*servers.PATIENT, "--min-members=3", "--set=cluster.key_hash=redis", f"--set=server.resp.cluster_port={it}"]
+             for it in ports]
+    with launcher.nodes(target.binary, *flags) as nodes, server.running() as source:
+        routed = dataclasses.replace(target, nodes=[("127.0.0.1", ports[0]), nodes[1].client()])
+        populate(source, 1000)
+        with following(routed, url(source)) as follower:
+            follower.expect(IN_SYNC)
+            assert "saved 1000 keys" in routed.run("backup", target.folder / "routed.rdb")
+            servers.end(nodes[0].process)
+            populate(source, 2000)
+            follower.stop()
+        check_populated(routed, 2000)
+
+
 def a_sentinel_failover(target: Target, server: servers.Redis) -> None:
     with contextlib.ExitStack() as first, contextlib.ExitStack() as stack:
         primary = first.enter_context(server.running("--repl-diskless-sync-delay", "0"))
@@ -246,7 +369,9 @@ def checks(target: Target, peers: dict[str, servers.Redis], keys: int, rate: int
     for name, server in peers.items():
         yield f"all kinds of changes in {name}", functools.partial(all_kinds_of_changes, target, server)
     for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import,
-                  a_source_that_restarts_empty, a_sentinel_failover, a_cluster_that_moves_slots):
+                  a_source_that_restarts_empty, a_source_that_restarts_with_some_keys, keys_of_another_team, skipped_keys,
+                  the_order_of_eviction_stays, a_replica_whose_replication_stalls, a_pipeline_that_arrives_late, cluster_ports,
+                  a_sentinel_failover, a_cluster_that_moves_slots):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "under load", functools.partial(under_load, target, peers["redis"], keys, rate)
 

@@ -19,6 +19,7 @@ use self::{
     queue::{Effect, Queue},
 };
 use crate::{
+    clock::Monotonic,
     config::{Isolation, Reads},
     frontend::{ApiError, transit::Overdraft},
     key::{Database, Key},
@@ -102,6 +103,10 @@ pub(in crate::resp) struct Session {
     is_redirecting: bool,
     /// The primaries of the hash slots, for a client of the cluster port with `cluster.key_hash: redis`.
     routes: Option<Arc<Routes>>,
+    /// Whether the client has sent ALLKEYS.
+    pub(super) serves_all_keys: bool,
+    /// The time that the client has set with DEADLINE.
+    pub(super) deadline: Option<Monotonic>,
     /// The value of [`Routes::losses`] that the client knows.
     known_losses: Option<u64>,
     /// Whether the client should be made to ask for the slots again, and whether the next command may be used for that.
@@ -147,6 +152,8 @@ impl Session {
             is_muted: false,
             is_redirecting: false,
             routes: None,
+            serves_all_keys: false,
+            deadline: None,
             known_losses: None,
             has_unreported_loss: false,
             may_report_loss: false,
@@ -160,7 +167,7 @@ impl Session {
     pub(in crate::resp) fn begin_batch(&mut self) {
         self.caller = None;
         self.is_monitored = self.port.monitoring.monitors.any();
-        if self.client.port_kind() == PortKind::Cluster {
+        if self.client.port_kind() == PortKind::Cluster && !self.serves_all_keys {
             self.follow_routes();
         }
         if std::mem::take(&mut self.ends_batch) {
@@ -411,6 +418,16 @@ impl Session {
             SessionCommand::User => Reply::text(self.client.profile.labels().user()),
             SessionCommand::SetReplies(mode) => self.set_replies(mode),
             SessionCommand::Ignored => OK,
+            SessionCommand::AllKeys => {
+                (self.serves_all_keys, self.routes) = (true, None);
+                (self.is_redirecting, self.has_unreported_loss) = (false, false);
+                OK
+            }
+            SessionCommand::Deadline(time) => {
+                let guard = &self.port.guard;
+                self.deadline = Some(guard.clock.monotonic() + time);
+                Reply::Integer((time + guard.limits.max_request_timeout).as_millis() as i64)
+            }
             SessionCommand::Multi if self.queue.is_some() => Fault::Nested.into(),
             SessionCommand::Multi => {
                 self.queue = Some(Queue::default());
@@ -459,6 +476,7 @@ impl Session {
         self.identity = Identity::new(&self.port.guard, self.identity.is_certified());
         (self.protocol, self.database) = Default::default();
         (self.queue, self.watched) = Default::default();
+        self.deadline = None;
         self.client.profile.reset();
         self.set_replies(ReplyMode::On);
         self.end_pushes();

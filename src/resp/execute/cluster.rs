@@ -1,6 +1,6 @@
 //! Commands on the whole cluster: SCAN, KEYS, RANDOMKEY, DBSIZE, FLUSHDB, FLUSHALL and SCRIPT.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -14,7 +14,6 @@ use crate::{
     keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
     pattern::Pattern,
     resp::{
-        PortKind,
         commands::{command::Question, entry::type_name, scanning::ScanOptions},
         push::pubsub,
         wire::reply::{OK, Reply},
@@ -43,7 +42,7 @@ impl Requests {
         let is_for_each_primary = matches!(
             question,
             Question::Scan(_) | Question::Keys(_) | Question::Count
-        ) && self.route.port_kind == PortKind::Cluster;
+        ) && self.route.has_ranges.load(Relaxed);
         let routes = is_for_each_primary.then(|| self.route.port.discovery.refresh_routes());
         let keyspace = &self.route.guard.keyspace;
         match routes.flatten() {

@@ -2,7 +2,10 @@
 
 use std::{
     pin::pin,
-    sync::{Arc, atomic::AtomicUsize},
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -127,8 +130,8 @@ pub(in crate::resp) struct Route {
     /// memory before they reserve it.
     pub(in crate::resp) small_multi_gets: AtomicUsize,
     pub(super) think_time: ThinkTime,
-    /// The port of the client.
-    pub(super) port_kind: PortKind,
+    /// Whether scans and counts cover only this node's ranges, as on the cluster port.
+    pub(super) has_ranges: AtomicBool,
 }
 
 impl Route {
@@ -138,7 +141,7 @@ impl Route {
 
     pub(in crate::resp) fn for_port(port: &Arc<Port>, port_kind: PortKind) -> Arc<Self> {
         Arc::new(Self {
-            port_kind,
+            has_ranges: AtomicBool::new(port_kind == PortKind::Cluster),
             guard: Arc::clone(&port.guard),
             transit: port.guard.transit.for_connection(),
             port: Arc::clone(port),
@@ -148,6 +151,11 @@ impl Route {
             small_multi_gets: AtomicUsize::new(0),
             think_time: ThinkTime::default(),
         })
+    }
+
+    /// Makes scans and counts cover all slots.
+    pub(in crate::resp) fn serve_all_keys(&self) {
+        self.has_ranges.store(false, Relaxed);
     }
 
     pub(in crate::resp) fn isolation(&self) -> Isolation {
@@ -197,7 +205,7 @@ impl Requests {
             transit: self.route.transit.clone(),
             port: Arc::clone(&self.route.port),
             tracked,
-            port_kind: self.route.port_kind,
+            has_ranges: AtomicBool::new(self.route.has_ranges.load(Relaxed)),
             absent_watches: self.route.absent_watches.clone(),
             sent_replies: Arc::clone(&self.route.sent_replies),
             small_multi_gets: AtomicUsize::new(0),

@@ -10,12 +10,14 @@ use shard_cache_client::raw::Dialer;
 
 use super::{
     PAGE_KEYS,
+    abandoned::Abandoned,
     link::{Access, Link, Refusal, Reply, command},
 };
 use crate::{
     clock::{Clock as _, Monotonic, SystemClock},
     connection::QueryArguments,
     exit::{Exit, Failure},
+    output,
 };
 
 /// A command fails if no attempt has made progress for this long.
@@ -32,6 +34,9 @@ pub(super) struct Cluster {
     idle: RefCell<Vec<Link>>,
     /// After [`Cluster::pin_data`], the reply to DATAID that each node must give.
     data_id: OnceCell<Reply>,
+    /// Whether pipelines get a deadline. Set this before the first write.
+    pub(super) has_deadlines: bool,
+    pub(super) abandoned: RefCell<Abandoned>,
     clock: SystemClock,
 }
 
@@ -91,6 +96,17 @@ pub(super) fn unexpected(reply: &Reply) -> Failure {
     }
 }
 
+/// Makes a new connection serve all keys. Returns the reply to CLUSTER SLOTS, whose addresses can be cluster ports.
+async fn prepare(link: &mut Link) -> Result<Reply, String> {
+    if let Reply::Error(error) = link.call(&["ALLKEYS"]).await? {
+        let mode = link.call(&["HELLO", "2"]).await?.field("mode");
+        if mode.is_some_and(|it| it == "cluster") {
+            return Err(format!("this cluster port may not serve all keys: {error}"));
+        }
+    }
+    link.call(&["CLUSTER", "SLOTS"]).await
+}
+
 impl Cluster {
     /// Connects to the first reachable endpoint, and asks it for the other nodes.
     pub(super) async fn connect(query: &QueryArguments) -> Result<Self, Failure> {
@@ -113,6 +129,8 @@ impl Cluster {
             preferred: Cell::new(0),
             idle: RefCell::default(),
             data_id: OnceCell::new(),
+            has_deadlines: false,
+            abandoned: RefCell::default(),
             clock: SystemClock::new(),
         };
         let mut errors = Vec::new();
@@ -140,7 +158,7 @@ impl Cluster {
         let error = match Link::open(&address, &self.access).await {
             Err(Refusal::Denied(error)) => return Err(refusal(&error)),
             Err(Refusal::Unreachable(error)) => error,
-            Ok(mut link) => match link.call(&["CLUSTER", "SLOTS"]).await {
+            Ok(mut link) => match prepare(&mut link).await {
                 Ok(slots) => {
                     let mut addresses = self.addresses.borrow_mut();
                     let new = Vec::from_iter(
@@ -230,9 +248,16 @@ impl Cluster {
             },
         };
         let select = command(&["SELECT", &database.to_string()]);
-        let mut state = link
-            .send(&[&[&select[..]], commands].concat().concat())
-            .await;
+        let pipeline = [&[&select[..]], commands].concat().concat();
+        let deadline = match self.set_deadline(&mut link, pipeline.len()).await? {
+            Ok(deadline) => deadline,
+            Err(error) => {
+                self.idle.borrow_mut().clear();
+                self.prefer_after(node);
+                return Ok(Err(error));
+            }
+        };
+        let mut state = link.send(&pipeline).await;
         let mut is_healthy = true;
         for index in 0..=commands.len() {
             let reply = if state.is_ok() {
@@ -253,8 +278,64 @@ impl Cluster {
         } else {
             self.idle.borrow_mut().clear();
             self.prefer_after(node);
+            if let Some((deadline, last_effect)) = deadline.filter(|_| state.is_err()) {
+                let has_exited = self.refuses_connections(&link.address).await;
+                let until = if has_exited { deadline } else { last_effect };
+                self.abandoned.borrow_mut().add(link, until);
+            }
         }
         Ok(state)
+    }
+
+    /// Sets the deadline for a pipeline of this size. Returns upper bounds for the deadline, and for the time at which a write
+    /// of the pipeline can still take effect.
+    async fn set_deadline(
+        &self,
+        link: &mut Link,
+        bytes: usize,
+    ) -> Result<Result<Option<(Monotonic, Monotonic)>, String>, Failure> {
+        if !self.has_deadlines {
+            return Ok(Ok(None));
+        }
+        let time = self.abandoned.borrow().time_for(bytes);
+        // The pipeline must not be sent before this reply, because the time counts from the arrival of the command.
+        match link
+            .call(&["DEADLINE", &time.as_millis().to_string()])
+            .await
+        {
+            Ok(Reply::Integer(millis)) => {
+                let (now, left) = (
+                    self.clock.monotonic(),
+                    Duration::from_millis(millis.unsigned_abs()),
+                );
+                Ok(Ok(Some((now + time, now + left))))
+            }
+            Ok(reply) => Err(unexpected(&reply)),
+            Err(error) => Ok(Err(error)),
+        }
+    }
+
+    async fn refuses_connections(&self, address: &str) -> bool {
+        // A process that exits can close its connections before its listener.
+        self.clock.sleep(RETRY_PAUSE).await;
+        let link = Link::open(address, &self.access).await;
+        matches!(link, Err(Refusal::Unreachable(error)) if error.contains("refused"))
+    }
+
+    /// Waits until no write of an abandoned pipeline can take effect.
+    pub(super) async fn await_abandoned(&self) {
+        let left = self
+            .abandoned
+            .borrow()
+            .until
+            .saturating_sub(self.clock.monotonic());
+        if !left.is_zero() {
+            output::note(&format!(
+                "waiting {:.0} s, until a node that has failed can execute no more writes",
+                left.as_secs_f64().ceil()
+            ));
+            self.clock.sleep(left).await;
+        }
     }
 
     /// A page of SCAN: the next cursor, and keys.

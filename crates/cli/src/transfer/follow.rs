@@ -4,9 +4,11 @@
 //! thing at a time, so an older value never replaces a newer one. Whenever it may have missed a change, it copies all keys again.
 //!
 //! - `changes`: receives invalidations. `watchlist`: streams and large values. `pass`: the copy of all keys.
+//! - `progress`: the lines that say whether the cluster is in sync.
 
 mod changes;
 mod pass;
+mod progress;
 mod watchlist;
 
 use std::{
@@ -22,6 +24,7 @@ use shard_cache_client::Client;
 use self::{
     changes::{Changes, INTERVAL, listen},
     pass::Stage,
+    progress::report_stalls,
     watchlist::Watchlist,
 };
 use super::{
@@ -39,8 +42,8 @@ use crate::{
 
 /// The interval of the checks of the source's servers and streams, and of the cluster's data.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// With a larger lag, the follower does not call itself in sync.
-const LAG_MAX: Duration = Duration::from_secs(5);
+/// If the node in use reports no evictions, as on a cluster port, all keys are verified at this interval.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(30);
 /// A pass gets at least this many pages between two rounds of changes.
 const STEP_PAGES_MIN: usize = 8;
 /// The ledger is compacted when it exceeds twice its last size by this many bytes.
@@ -81,15 +84,19 @@ struct Follower<'a> {
     applied_until: Monotonic,
     /// The cluster has all changes up to this time. `None` before the end of the first pass.
     synced_until: Option<Monotonic>,
-    /// Whether the last progress line has said so.
-    is_in_sync: bool,
+    /// If the last progress line has said `in sync`, the time at which that was last checked.
+    in_sync_at: &'a Cell<Option<Monotonic>>,
+    /// When the follower has last known of all evictions.
+    evictions_known_at: Monotonic,
+    /// The endangered keys were copied again after the abandoned writes up to this time.
+    repaired_until: Monotonic,
     applied: u64,
 }
 
 /// Runs until a signal. Returns the number of applied changes.
 pub(super) async fn follow(
     importer: &Importer<'_>,
-    server: Server,
+    mut server: Server,
     query: &QueryArguments,
     extras: Extras,
 ) -> Result<u64, Failure> {
@@ -99,7 +106,8 @@ pub(super) async fn follow(
         Cell::new(false),
         Signals::listen()?,
     );
-    let access = server.access.clone();
+    let (access, in_sync_at) = (server.access.clone(), Cell::new(None));
+    server.withholds_values = true;
     importer.mode.set(Mode::Mirror);
     let mut follower = Follower {
         importer,
@@ -122,7 +130,9 @@ pub(super) async fn follow(
         started: clock.monotonic(),
         applied_until: clock.monotonic(),
         synced_until: None,
-        is_in_sync: false,
+        in_sync_at: &in_sync_at,
+        evictions_known_at: clock.monotonic(),
+        repaired_until: Monotonic::ZERO,
         applied: 0,
     };
     changes
@@ -132,6 +142,7 @@ pub(super) async fn follow(
     let aborted = async {
         signals.next().await;
         is_stopping.set(true);
+        in_sync_at.set(None);
         output::note("applying the last changes. A second signal ends the command at once");
         signals.next().await
     };
@@ -139,6 +150,7 @@ pub(super) async fn follow(
         biased;
         cause = aborted => Err(Failure::failed(format!("{cause}: the cluster may lack changes"))),
         never = listen(&changes, access, &clock) => match never {},
+        never = report_stalls(&in_sync_at, &clock) => match never {},
         result = follower.run(&is_stopping) => result,
     }
 }
@@ -163,16 +175,21 @@ impl Follower<'_> {
                 checked_at = self.clock.monotonic();
                 stopped_at = is_final.then_some(checked_at);
             }
+            self.repair_endangered().await?;
             let pages = STEP_PAGES_MIN.max(self.apply_changes(stopped_at.is_some()).await? / 1000);
             stage = match stage {
                 Some(stage) => self.step(stage, pages).await?,
                 None => self.next_pass(stopped_at).await?,
             };
+            if self.server.doubt.is_some() {
+                stage = self.audit(stage).await?;
+            }
             if stage.is_none() {
                 self.end_round();
             }
             let is_done = stage.is_none()
                 && self.copy_due.is_none()
+                && !self.is_endangered()
                 && self.evictions == self.verified_evictions;
             if is_done && stopped_at.is_some() && self.synced_until >= stopped_at {
                 if self.kept_extras > 0 {
@@ -182,7 +199,7 @@ impl Follower<'_> {
                     )]);
                 }
                 return Ok(self.applied);
-            } else if stopped_at.is_none() {
+            } else if !is_stopping.get() {
                 self.show_progress(stage.as_ref());
             }
             if stage.is_none() {
@@ -227,6 +244,11 @@ impl Follower<'_> {
 
     /// Looks for what causes no invalidation.
     async fn check(&mut self, is_final: bool) -> Result<(), Failure> {
+        if is_final {
+            self.server.await_replication().await?;
+        } else {
+            self.server.measure_replication().await?;
+        }
         self.server.refresh().await?;
         self.changes
             .borrow_mut()
@@ -246,7 +268,39 @@ impl Follower<'_> {
         }
         self.importer.cluster.pin_data().await?;
         // Without a status, the cluster may have evicted keys.
-        self.evictions += u64::from(self.has_evicted().await.unwrap_or(is_final));
+        let now = self.clock.monotonic();
+        let is_due = is_final || now >= self.evictions_known_at + VERIFY_INTERVAL;
+        if let Some(has_evicted) = self.has_evicted().await.or(is_due.then_some(true)) {
+            self.evictions += u64::from(has_evicted);
+            self.evictions_known_at = now;
+        }
+        Ok(())
+    }
+
+    /// Whether an abandoned pipeline may have overwritten keys, or still can.
+    fn is_endangered(&self) -> bool {
+        self.importer.cluster.abandoned.borrow().until > self.repaired_until
+    }
+
+    /// Copies the keys of abandoned pipelines again, as soon as these can have no further effect.
+    async fn repair_endangered(&mut self) -> Result<(), Failure> {
+        let (importer, now) = (self.importer, self.clock.monotonic());
+        importer.cluster.abandoned.borrow_mut().poll(now);
+        let until = importer.cluster.abandoned.borrow().until;
+        if !self.is_endangered() || now < until {
+            return Ok(());
+        }
+        let (mut endangered, mut offset) = (importer.endangered.take(), 0);
+        while let Some(page) = endangered.read(&mut offset)? {
+            // A late write may have created a key again that the import has deleted.
+            importer.adopt(page.database, &page.keys)?;
+            self.record(page.database.into(), &page.keys)?;
+            self.apply(&[page.database.into()], page.keys).await?;
+        }
+        if importer.cluster.abandoned.borrow().has_links() {
+            importer.endangered.borrow_mut().append_all(endangered)?;
+        }
+        self.repaired_until = until;
         Ok(())
     }
 
@@ -277,7 +331,12 @@ impl Follower<'_> {
     /// Applies the reported changes. Returns their number.
     async fn apply_changes(&mut self, is_stopping: bool) -> Result<usize, Failure> {
         let (heard_until, mut keys) = (self.heard_until()?, self.changes.borrow_mut().take());
-        self.copy_due = self.changes.borrow_mut().gap.take().or(self.copy_due);
+        let gap = self.changes.borrow_mut().gap.take();
+        if gap.is_some() {
+            // A replica also reports a flush when it replaces its data with that of a restarted primary.
+            self.server.refresh().await?;
+            self.copy_due = gap;
+        }
         let now = if is_stopping {
             Monotonic::MAX
         } else {
@@ -290,9 +349,13 @@ impl Follower<'_> {
                 .extend(self.server.sizes().await?.into_iter().map(|it| it.1));
             self.apply(
                 &Vec::from_iter(self.databases.iter().copied()),
-                keys.into_iter().collect(),
+                keys.iter().cloned().collect(),
             )
             .await?;
+            // The audit must know which keys the source may have deleted.
+            if self.server.is_withholding() {
+                keys.iter().for_each(|it| self.changes.borrow_mut().add(it));
+            }
         }
         self.applied += count as u64;
         self.applied_until = heard_until.unwrap_or(self.applied_until);
@@ -342,7 +405,7 @@ impl Follower<'_> {
                 output::note(&format!(
                     "not in sync: {cause}, so all keys are copied again"
                 ));
-                self.is_in_sync = false;
+                self.in_sync_at.set(None);
             }
             self.copying_since = Some(now);
             self.scan_stage(true).await.map(Some)
@@ -373,42 +436,5 @@ impl Follower<'_> {
             .waiting_since()
             .unwrap_or(Monotonic::MAX)
             .min(self.applied_until)
-    }
-
-    fn show_progress(&mut self, stage: Option<&Stage>) {
-        let (tally, is_tracked) = (self.importer.tally, self.changes.borrow().refusal.is_none());
-        let is_copying = self.synced_until.is_none()
-            || self.copy_due.is_some()
-            || is_tracked && self.copying_since.is_some();
-        let until = if is_tracked {
-            Some(self.tracked_until())
-        } else {
-            self.synced_until
-        };
-        let lag = self
-            .clock
-            .monotonic()
-            .saturating_sub(until.unwrap_or(self.started));
-        let is_in_sync = !is_copying && (lag <= LAG_MAX || !is_tracked);
-        if std::mem::replace(&mut self.is_in_sync, is_in_sync) == is_in_sync
-            && !tally.is_progress_due()
-        {
-            return;
-        }
-        let figures = format!(
-            "{} changes applied, lag {:.1} s",
-            self.applied,
-            lag.as_secs_f64()
-        );
-        output::note(&match stage {
-            _ if is_in_sync => format!(
-                "in sync: {figures}. You can switch: stop the programs that write, and then press Ctrl-C"
-            ),
-            _ if !is_copying => format!("behind: {figures}"),
-            Some(Stage::Prune { .. } | Stage::Verify { .. }) => {
-                format!("verifying: {}, {figures}", tally.summary())
-            }
-            _ => format!("copying: {} so far, {figures}", tally.summary()),
-        });
     }
 }

@@ -87,7 +87,10 @@ pub fn import(arguments: &ImportArguments) -> Result<Exit, Failure> {
     let mut text = tally.summary();
     if let Some(changes) = changes {
         document["changes"] = changes.into();
-        text += &format!(", and applied {changes} changes. Start your programs at the cluster now");
+        text += &format!(", and applied {changes} changes");
+        if tally.skipped.get() == 0 {
+            text += ". Start your programs at the cluster now";
+        }
     }
     arguments.query.output.print(&text, &document)?;
     Ok(tally.exit())
@@ -112,8 +115,12 @@ async fn run(
             }
         });
     }
+    let mut cluster = Cluster::connect(query).await?;
+    cluster.has_deadlines = true;
     let importer = Importer {
-        cluster: Cluster::connect(query).await?,
+        cluster,
+        owned: Default::default(),
+        endangered: Default::default(),
         tally,
         ledger: Default::default(),
         mode: Cell::new(Mode::Copy),
@@ -148,6 +155,7 @@ async fn run(
                     .await?
             }
         }
+        importer.cluster.await_abandoned().await;
     }
     importer.verify().await.map(|()| None)
 }
@@ -155,12 +163,17 @@ async fn run(
 /// A scan can miss keys while the source changes its servers or moves slots. It is then repeated, until one is undisturbed or
 /// finds no further key.
 async fn copy_server(importer: &Importer<'_>, server: &mut Server) -> Result<(), Failure> {
+    let first = importer.ledger.borrow().bytes;
     for _ in 0..SCANS_MAX {
+        importer.cluster.await_abandoned().await;
+        server.await_replication().await?;
         let (mut scan, before) = (Scan::begin(server).await?, importer.tally.keys.get());
         importer.copy(scan.keys(server, usize::MAX)).await?;
         let has_found_none = importer.mode.replace(Mode::CopyAgain) == Mode::CopyAgain
             && importer.tally.keys.get() == before;
-        if scan.was_undisturbed(server).await? || has_found_none && scan.has_seen_all_shards() {
+        let was_undisturbed = scan.was_undisturbed(server).await?;
+        importer.audit(server, first, |_| false).await?;
+        if was_undisturbed || has_found_none && scan.has_seen_all_shards() {
             return Ok(());
         }
         output::note(

@@ -10,6 +10,7 @@ use futures_util::{
 
 use super::{
     cluster::{Cluster, refusal},
+    key_set::KeySet,
     large,
     ledger::{Ledger, Page},
     link::Reply,
@@ -45,7 +46,7 @@ pub(super) enum Mode {
     Copy,
     /// Writes each key, and counts those that the cluster has lacked.
     CopyAgain,
-    /// Like `Copy`, and deletes the keys that the source no longer has.
+    /// Like `Copy`, and deletes those of [`Importer::owned`] that the source no longer has.
     Mirror,
 }
 
@@ -54,6 +55,10 @@ pub(super) struct Importer<'a> {
     pub(super) tally: &'a Tally,
     pub(super) ledger: RefCell<Ledger>,
     pub(super) mode: Cell<Mode>,
+    /// In [`Mode::Mirror`], the keys that the import may delete: it has written them, and has not deleted them since.
+    pub(super) owned: RefCell<KeySet>,
+    /// In [`Mode::Mirror`], the keys that an abandoned pipeline may still overwrite.
+    pub(super) endangered: RefCell<Ledger>,
 }
 
 impl Importer<'_> {
@@ -77,27 +82,33 @@ impl Importer<'_> {
             expires_at,
             body,
         }: Found,
-    ) -> Option<Import> {
+    ) -> Result<Option<Import>, Failure> {
         let has_expired = expires_at.is_some_and(|at| at <= self.tally.now_millis());
         let body = if has_expired { Ok(Body::Absent) } else { body };
         match (body, in_cluster(database), self.mode.get()) {
             (Err(reason), ..) => self.tally.skip(database, &key, &reason),
             (Ok(Body::Absent), _, Mode::Copy) => self.tally.expired.update(|it| it + 1),
-            (Ok(Body::Absent), None, _) | (Ok(Body::Absent), _, Mode::CopyAgain) => {}
+            (Ok(Body::Absent), _, Mode::CopyAgain) => {}
+            (Ok(Body::Absent), None, Mode::Mirror) => self.tally.unskip(database, &key),
+            (Ok(Body::Absent), Some(number), Mode::Mirror)
+                if !self.owned.borrow_mut().contains(number, &key)? =>
+            {
+                self.tally.unskip(database, &key);
+            }
             (Ok(_), None, _) => {
                 self.tally
                     .skip(database, &key, "the cluster has only the databases 0 to 15")
             }
             (Ok(body), Some(database), _) => {
-                return Some(Import {
+                return Ok(Some(Import {
                     database,
                     key,
                     expires_at,
                     body,
-                });
+                }));
             }
         }
-        None
+        Ok(None)
     }
 
     /// A batch has one database, and a large key is a batch of its own. `held` is the first key of the next batch.
@@ -112,7 +123,7 @@ impl Importer<'_> {
             && bytes < BATCH_BYTES
             && let Some(found) = keys.try_next().await?
         {
-            let Some(next) = self.accept(found) else {
+            let Some(next) = self.accept(found)? else {
                 continue;
             };
             if batch.first().is_some_and(|first| {
@@ -144,13 +155,15 @@ impl Importer<'_> {
                     .map(|it| it == 0),
             );
         }
+        let abandoned = self.cluster.abandoned.borrow().count;
         let mut written = Vec::with_capacity(batch.len());
         let mut conclude = |index: usize, error: Option<&str>| {
             let import = &batch[index];
+            if error.is_none() && self.mode.get() == Mode::Mirror {
+                self.note_mirrored(import)?;
+            }
             match error {
                 Some(error) if ends_import(error) => return Err(refusal(error)),
-                // A key that is too long for the cluster need not be deleted.
-                Some(error) if matches!(import.body, Body::Absent) && error.starts_with("ERR") => {}
                 Some(error) => self.tally.skip(database.into(), &import.key, error),
                 None if matches!(import.body, Body::Absent) => {}
                 None => {
@@ -181,9 +194,37 @@ impl Importer<'_> {
                     .await?;
             }
         }
+        if self.mode.get() == Mode::Mirror && self.cluster.abandoned.borrow().count != abandoned {
+            let keys = batch.iter().map(|it| (&it.key, None));
+            self.endangered.borrow_mut().append(database, keys)?;
+        }
         self.ledger
             .borrow_mut()
             .append(database, written.into_iter())
+    }
+
+    /// Call this after the cluster has stored or deleted a key.
+    fn note_mirrored(
+        &self,
+        Import {
+            database,
+            key,
+            body,
+            ..
+        }: &Import,
+    ) -> Result<(), Failure> {
+        self.tally.unskip((*database).into(), key);
+        match body {
+            Body::Absent => self.owned.borrow_mut().remove(*database, key),
+            _ => self.owned.borrow_mut().insert(*database, key).map(drop),
+        }
+    }
+
+    /// Lets the import delete these keys.
+    pub(super) fn adopt(&self, database: u8, keys: &[Bytes]) -> Result<(), Failure> {
+        let owned = &mut *self.owned.borrow_mut();
+        keys.iter()
+            .try_for_each(|it| owned.insert(database, it).map(drop))
     }
 
     /// The keys of a page that the cluster lacks, although they have not expired.

@@ -50,6 +50,8 @@ pub(super) async fn store(
         match draft.store(cluster, import, &parts).await? {
             Ok(()) => return Ok(None),
             Err((error, true)) => {
+                // A late command of the failed attempt would damage the next draft.
+                cluster.await_abandoned().await;
                 if attempts < ATTEMPTS_MAX {
                     retries = cluster.retries();
                 }

@@ -68,6 +68,19 @@ impl Ledger {
         Ok(())
     }
 
+    pub(super) fn append_all(&mut self, mut other: Self) -> Result<(), Failure> {
+        let mut offset = 0;
+        while let Some(Page {
+            database,
+            keys,
+            ends,
+        }) = other.read(&mut offset)?
+        {
+            self.append(database, keys.iter().zip(ends.into_iter().map(Some)))?;
+        }
+        Ok(())
+    }
+
     /// Reads the page at `offset`, and advances the offset. `None` at the end.
     pub(super) fn read(&mut self, offset: &mut u64) -> Result<Option<Page>, Failure> {
         let page = self

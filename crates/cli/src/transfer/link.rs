@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
+use futures_util::FutureExt as _;
 use shard_cache_client::raw::{Connection, Dialer};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -18,6 +19,8 @@ const STRING_BYTES_MAX: usize = 1 << 30;
 const LINE_BYTES_MAX: usize = 1 << 16;
 const DEPTH_MAX: usize = 8;
 const WRITE_BYTES: usize = 1 << 20;
+/// The error that replaces a string above [`STRING_BYTES_MAX`].
+pub(super) const TOO_LARGE: &str = "a value of more than 1 GiB";
 const NO_REDIS: &str = "the server does not speak the Redis protocol, or expects TLS";
 
 #[derive(Clone, PartialEq, Hash, Debug)]
@@ -173,6 +176,7 @@ pub(super) enum Refusal {
 
 /// The errors of a link are messages. After an error, the link is unusable.
 pub(super) struct Link {
+    pub(super) address: String,
     stream: Box<dyn Connection>,
     input: BytesMut,
     silence_max: Duration,
@@ -199,6 +203,7 @@ impl Link {
             .flatten();
         let (stream, input) = (stream.map_err(Refusal::Unreachable)?, BytesMut::new());
         let mut link = Self {
+            address: address.to_owned(),
             stream,
             input,
             silence_max: access.timeout,
@@ -269,6 +274,10 @@ impl Link {
                 (b'$', Some(Ok(length @ ..=STRING_BYTES_MAX))) => {
                     Reply::Text(self.take(length).await?)
                 }
+                (b'$', Some(Ok(length))) => {
+                    self.discard(length + 2).await?;
+                    Reply::Error(TOO_LARGE.to_owned())
+                }
                 (b'*' | b'>' | b'%', Some(Ok(0))) => Reply::Array(Vec::new()),
                 (kind @ (b'*' | b'>' | b'%'), Some(Ok(length))) if open.len() < DEPTH_MAX => {
                     open.push((Vec::new(), length << u8::from(kind == b'%')));
@@ -287,6 +296,27 @@ impl Link {
                 None => return Ok(reply),
             }
         }
+    }
+
+    /// Whether the server has closed the connection. Discards the replies that have arrived, and does not wait.
+    pub(super) fn is_closed(&mut self) -> bool {
+        loop {
+            self.input.clear();
+            match self.read(0).now_or_never() {
+                Some(Ok(())) => {}
+                ended => return ended.is_some(),
+            }
+        }
+    }
+
+    async fn discard(&mut self, mut length: usize) -> Result<(), String> {
+        while self.input.len() < length {
+            length -= self.input.len();
+            self.input.clear();
+            self.read(0).await?;
+        }
+        self.input.advance(length);
+        Ok(())
     }
 
     /// A line that is not empty, without its end.
@@ -322,5 +352,28 @@ impl Link {
             Ok(0) => Err("the server has closed the connection".to_owned()),
             read => read.map(drop).map_err(|error| error.to_string()),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{join, repeat, sink};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_string_that_is_too_large_becomes_an_error_and_keeps_the_link_usable() {
+        let string = repeat(0).take(STRING_BYTES_MAX as u64 + 1);
+        let replies = b"$1073741825\r\n".chain(string).chain(&b"\r\n:7\r\n"[..]);
+        let mut link = Link {
+            address: String::new(),
+            stream: Box::new(join(replies, sink())),
+            input: BytesMut::new(),
+            silence_max: SILENCE_MIN,
+            clock: SystemClock::new(),
+        };
+        assert_eq!(link.receive().await, Ok(Reply::Error(TOO_LARGE.to_owned())));
+        assert_eq!(link.receive().await, Ok(Reply::Integer(7)));
+        assert!(link.input.capacity() < 1 << 20);
     }
 }

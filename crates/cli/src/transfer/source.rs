@@ -2,13 +2,15 @@
 //!
 //! - `location`: what the user has typed. `access`: credentials and certificates.
 //! - For a [`Server`]: `calls`: connections and retries. `setback`: their failures. `topology`: its shards and databases.
-//!   `scan`: the names of its keys. `reads`: their values.
+//!   `scan`: the names of its keys. `reads`: their values. `history`: whether it has kept its data. `replica`: its lag.
 //! - `snapshot`: an RDB file.
 
 mod access;
 mod calls;
+mod history;
 mod location;
 mod reads;
+mod replica;
 mod scan;
 mod setback;
 mod snapshot;
@@ -17,10 +19,12 @@ mod topology;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 pub(super) use self::{
-    access::SourceArguments, location::Location, reads::Query, scan::Scan, snapshot::Snapshot,
-    topology::Shard,
+    access::SourceArguments, history::Doubt, location::Location, reads::Query, scan::Scan,
+    snapshot::Snapshot, topology::Shard,
 };
-use self::{location::Url, reads::Reads, topology::Topology};
+use self::{
+    history::Histories, location::Url, reads::Reads, replica::Replication, topology::Topology,
+};
 use super::link::{Access, Link};
 use crate::clock::{Monotonic, SystemClock};
 
@@ -35,6 +39,14 @@ pub(super) struct Server {
     disturbances: u64,
     /// The servers at which a scan has found keys, with their run ids.
     filled: BTreeMap<String, Option<String>>,
+    histories: Histories,
+    /// Set if the source may have lost data since the last audit.
+    pub(super) doubt: Option<Doubt>,
+    /// Whether values are discarded while `doubt` is set.
+    pub(super) withholds_values: bool,
+    replication: Replication,
+    /// Whether a server has refused CLIENT NO-TOUCH.
+    touches_keys: bool,
     links: HashMap<String, Link>,
     reads: Reads,
     /// Since when all attempts have failed.

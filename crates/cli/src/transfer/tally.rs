@@ -92,6 +92,16 @@ impl Tally {
             .contains(&xxh3_64_with_seed(key, database))
     }
 
+    /// Call this when the cluster is equal to the source in a key that may have been skipped.
+    pub(super) fn unskip(&self, database: u64, key: &[u8]) {
+        let hashes = &mut *self.skipped_hashes.borrow_mut();
+        if !hashes.is_empty() && hashes.remove(&xxh3_64_with_seed(key, database)) {
+            self.skipped.update(|it| it - 1);
+            let key = printable(key);
+            (self.listed.borrow_mut()).retain(|it| it["database"] != database || it["key"] != key);
+        }
+    }
+
     pub(super) const fn exit(&self) -> Exit {
         if self.skipped.get() == 0 {
             Exit::Ok

@@ -220,6 +220,10 @@ pub enum SessionCommand {
     SetReplies(ReplyMode),
     /// Accepted without effect.
     Ignored,
+    /// ALLKEYS: the cluster port redirects no command of this connection, and its scans cover all slots.
+    AllKeys,
+    /// DEADLINE: after this time, the node closes the connection instead of executing its commands.
+    Deadline(Duration),
     Multi,
     Exec,
     Discard,

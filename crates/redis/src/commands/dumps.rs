@@ -1,8 +1,10 @@
-//! DUMP and RESTORE, which move a value in the format of Redis.
+//! DUMP and RESTORE, which move a value in the format of Redis, and the other commands of imports and backups.
+
+use std::time::Duration;
 
 use super::{
     call::Call,
-    command::{ParsedCommand, Question},
+    command::{ParsedCommand, Question, SessionCommand},
     entry::{Entry, Life},
     expiry::bounded,
     members::on_key,
@@ -21,27 +23,45 @@ use crate::{
     },
 };
 
-pub(crate) const GROUPS: &[Group] = &[Group {
-    commands: &[
-        read("dump", 2, |command| {
-            Ok(Call::listing(command, |_| Some(usize::MAX), |entry| Ok(dump(entry))).into())
-        }),
-        read("dumpex", 2, |command| {
-            Ok(Call::listing(
-                command,
-                |_| Some(usize::MAX),
-                |entry| Ok(dump_with_expiry(entry)),
-            )
-            .into())
-        }),
-        other("dataid", 1, |_| {
-            Ok(ParsedCommand::Cluster(Question::DataId))
-        }),
-        write("restore", -4, restore).options("REPLACE ABSTTL IDLETIME FREQ"),
-        write("restore-asking", -4, restore),
-    ],
-    differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX` and `DATAID`. `DUMPEX` returns the results of `DUMP` and `PEXPIRETIME` from one read, which is no access. `DATAID` returns an id that changes when the cluster is flushed, loses a slot or restarts empty.",
-}];
+pub(crate) const GROUPS: &[Group] = &[
+    Group {
+        commands: &[
+            read("dump", 2, |command| {
+                Ok(Call::listing(command, |_| Some(usize::MAX), |entry| Ok(dump(entry))).into())
+            }),
+            read("dumpex", 2, |command| {
+                Ok(Call::listing(
+                    command,
+                    |_| Some(usize::MAX),
+                    |entry| Ok(dump_with_expiry(entry)),
+                )
+                .into())
+            }),
+            other("dataid", 1, |_| {
+                Ok(ParsedCommand::Cluster(Question::DataId))
+            }),
+            write("restore", -4, restore).options("REPLACE ABSTTL IDLETIME FREQ"),
+            write("restore-asking", -4, restore),
+        ],
+        differences: "See [import and backup](import-backup.md). `IDLETIME` and `FREQ` have no effect. Only shard-cache has `DUMPEX` and `DATAID`. `DUMPEX` returns the results of `DUMP` and `PEXPIRETIME` from one read, which is no access. `DATAID` returns an id that changes when the cluster is flushed, loses a slot or restarts empty.",
+    },
+    Group {
+        commands: &[
+            other("allkeys", 1, |_| {
+                Ok(ParsedCommand::Session(SessionCommand::AllKeys))
+            }),
+            other("deadline", 2, deadline),
+        ],
+        differences: "Only shard-cache has these commands, which [`import` and `backup`](internals/import-backup.md#commands) use.",
+    },
+];
+
+/// `DEADLINE millis`
+fn deadline(command: &Arguments) -> ParseResult {
+    let millis = u32::try_from(integer(command.get(1))?).map_err(|_| Fault::NoInteger)?;
+    let time = Duration::from_millis(millis.into());
+    Ok(ParsedCommand::Session(SessionCommand::Deadline(time)))
+}
 
 fn settings(entry: &Entry) -> Settings {
     let context = entry.context();

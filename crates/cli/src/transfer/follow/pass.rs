@@ -86,6 +86,9 @@ impl Follower<'_> {
             .await?;
         }
         for _ in 0..pages {
+            if self.server.is_withholding() {
+                break;
+            }
             stage = match stage {
                 Stage::Extras { databases, cursor } => {
                     self.examine_extras(databases, &cursor).await?
@@ -143,8 +146,30 @@ impl Follower<'_> {
         Ok(Some(stage))
     }
 
+    /// Fails if the source has lost keys. Otherwise ends the pass, because its values were withheld, and requests another one.
+    pub(super) async fn audit(&mut self, stage: Option<Stage>) -> Result<Option<Stage>, Failure> {
+        let rest = match stage {
+            Some(Stage::Extras { .. }) => stage,
+            Some(Stage::Scan { old, .. } | Stage::Prune { old, .. }) => {
+                self.importer.ledger.borrow_mut().append_all(old)?;
+                None
+            }
+            Some(Stage::Verify { .. }) | None => None,
+        };
+        if self.in_sync_at.take().is_some() {
+            output::note("not in sync: checking that the source still has its keys");
+        }
+        let has_changed =
+            |key: &[u8]| self.changes.borrow().contains(key) || self.watchlist.is_waiting(key);
+        self.importer
+            .audit(&mut self.server, 0, has_changed)
+            .await?;
+        self.copy_due = Some("the source may have restarted");
+        Ok(rest)
+    }
+
     /// Adds keys to the ledger without writing them.
-    fn record(&mut self, database: u64, keys: &[Bytes]) -> Result<(), Failure> {
+    pub(super) fn record(&mut self, database: u64, keys: &[Bytes]) -> Result<(), Failure> {
         let keys = keys
             .iter()
             .filter(|it| !self.importer.tally.has_skipped(database, it));
@@ -198,6 +223,7 @@ impl Follower<'_> {
         self.databases
             .extend(keys.first().map(|_| u64::from(database)));
         self.record(database.into(), &keys)?;
+        self.importer.adopt(database, &keys)?;
         databases.pop_if(|_| cursor == "0");
         Ok(Stage::Extras { databases, cursor })
     }

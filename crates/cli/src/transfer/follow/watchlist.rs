@@ -13,7 +13,7 @@ use crate::{
     clock::Monotonic,
     exit::Failure,
     transfer::{
-        link::Reply,
+        link::{Reply, TOO_LARGE},
         source::{Query, Server},
         writes::Found,
     },
@@ -27,6 +27,8 @@ const POLLED_STREAMS: usize = 1000;
 /// After the copy of a value above `LARGE_BYTES`, the next one waits for as long as this rate needs for it.
 const LARGE_BYTES: usize = 1 << 20;
 const LARGE_BYTES_PER_SECOND: f64 = 8e6;
+/// A value that is too large to import is read again after this time at the earliest.
+const TOO_LARGE_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub(super) struct Watchlist {
@@ -43,7 +45,11 @@ pub(super) struct Watchlist {
 impl Watchlist {
     /// Notes a key that is being copied.
     pub(super) fn note(&mut self, found: &Found, now: Monotonic) {
-        let (Ok(body), key) = (&found.body, || Bytes::copy_from_slice(&found.key)) else {
+        let key = || Bytes::copy_from_slice(&found.key);
+        let Ok(body) = &found.body else {
+            if found.body.as_ref().is_err_and(|it| it == TOO_LARGE) {
+                self.large.entry(key()).or_default().0 = now + TOO_LARGE_PAUSE;
+            }
             return;
         };
         if body.size() > LARGE_BYTES {

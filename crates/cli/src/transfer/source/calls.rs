@@ -6,9 +6,10 @@ use std::{
 };
 
 use super::{
-    Server, SourceArguments,
+    Doubt, Server, SourceArguments,
     location::Url,
     reads::Reads,
+    replica::Replication,
     setback::{Setback, is_transient},
     topology::Topology,
 };
@@ -34,6 +35,11 @@ impl Server {
             databases: BTreeSet::from([url.database.unwrap_or(0)]),
             disturbances: 0,
             filled: BTreeMap::new(),
+            histories: BTreeMap::new(),
+            doubt: None,
+            withholds_values: false,
+            replication: Replication::default(),
+            touches_keys: false,
             links: HashMap::new(),
             reads: Reads::default(),
             failing_since: None,
@@ -42,6 +48,8 @@ impl Server {
         };
         let found = async {
             server.discover().await?;
+            server.check_primary().await?;
+            server.warn_of_touches().await?;
             server.choose_expiry_command().await?;
             server.find_databases().await
         };
@@ -60,13 +68,47 @@ impl Server {
         }
     }
 
+    /// Opens a connection whose reads do not change the server's order of eviction, if the server supports that.
+    async fn open(&mut self, address: &str) -> Result<Link, Setback> {
+        let link = Link::open(address, &self.access).await;
+        let mut link = link.map_err(|it| Setback::of_refusal(address, it))?;
+        let reply = link.call(&["CLIENT", "NO-TOUCH", "ON"]).await;
+        match reply.map_err(|error| Setback::Transient(format!("{address}: {error}")))? {
+            Reply::Error(error) if is_transient(&error) => {
+                return Err(Setback::of_error(address, "CLIENT NO-TOUCH", &error));
+            }
+            Reply::Error(_) => self.touches_keys |= !self.url.is_sentinel,
+            _ => {}
+        }
+        Ok(link)
+    }
+
+    /// Warns if the reads of the import change which keys the source evicts.
+    async fn warn_of_touches(&mut self) -> Result<(), Setback> {
+        if self.touches_keys {
+            let address = self.topology.shards[0].address.clone();
+            let info = self.call(&address, &[command(&["INFO", "memory"])]).await?[0].string();
+            if ["-lru\r", "-lfu\r"].iter().any(|it| info.contains(it)) {
+                output::warn([
+                    "the source refuses CLIENT NO-TOUCH, which needs Redis 7.2, so the import changes its order of eviction. To avoid that, import from a replica or a snapshot",
+                ]);
+            }
+        }
+        Ok(())
+    }
+
+    /// Call this after a connection has failed. Without INFO, a restart looks the same.
+    pub(super) fn note_failure(&mut self) {
+        if self.topology.shards.iter().any(|it| it.run_id.is_none()) {
+            self.doubt = self.doubt.max(Some(Doubt::Unknown));
+        }
+    }
+
     /// Sends commands to a server, and connects to it first if necessary.
     pub(super) async fn send(&mut self, address: &str, commands: &[u8]) -> Result<(), Setback> {
         let mut link = match self.links.remove(address) {
             Some(link) => link,
-            None => Link::open(address, &self.access)
-                .await
-                .map_err(|it| Setback::of_refusal(address, it))?,
+            None => self.open(address).await?,
         };
         link.send(commands)
             .await
@@ -172,6 +214,7 @@ impl Server {
             let is_same = self.topology.shards.iter().all(|it| it.run_id.is_some())
                 && !error.contains("LOADING");
             self.disturbances += u64::from(!is_same);
+            self.note_failure();
             self.links.clear();
             self.reads.resend();
             self.clock.sleep(RETRY_PAUSE).await;

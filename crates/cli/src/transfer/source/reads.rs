@@ -151,6 +151,10 @@ impl Server {
         else {
             return Ok(None);
         };
+        if self.is_withholding() {
+            while self.next_answer().await?.is_some() {}
+            return Ok(None);
+        }
         let base_millis = if self.reads.has_absolute_times {
             0
         } else {
@@ -177,6 +181,11 @@ impl Server {
             expires_at,
             body,
         }))
+    }
+
+    /// Whether values are discarded, because the source may have lost data.
+    pub(in crate::transfer) const fn is_withholding(&self) -> bool {
+        self.withholds_values && self.doubt.is_some()
     }
 
     /// The answers to the queued reads of [`Query::Value`].

@@ -124,7 +124,7 @@ impl Scan {
                 if let Some(found) = server.next_value().await? {
                     return Ok(Some((found, (scan, server, pages))));
                 }
-                let Some((database, keys)) = (if pages > 0 {
+                let Some((database, keys)) = (if pages > 0 && !server.is_withholding() {
                     scan.next_page(server).await?
                 } else {
                     None

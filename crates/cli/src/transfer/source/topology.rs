@@ -1,8 +1,13 @@
 //! Finds the servers and the databases of a source. INFO is optional, because many users may not run it.
 
-use std::ops::RangeInclusive;
+use std::{net::IpAddr, ops::RangeInclusive};
 
-use super::{Server, access::credentials, setback::Setback};
+use super::{
+    Server,
+    access::credentials,
+    history::{Histories, History, doubt_between},
+    setback::Setback,
+};
 use crate::{
     exit::Failure,
     key::{DATABASES, hash_slot},
@@ -34,7 +39,7 @@ pub(in crate::transfer) struct Topology {
 
 impl Topology {
     /// The address of the server that has a key.
-    pub(super) fn owner(&self, key: &[u8]) -> &str {
+    pub(in crate::transfer) fn owner(&self, key: &[u8]) -> &str {
         let slot = if self.ranges.is_empty() {
             0
         } else {
@@ -78,6 +83,40 @@ impl Description {
         self.info.contains("cmdstat_").then_some(calls.unwrap_or(0))
     }
 
+    /// `server` is the address of the server itself.
+    fn history(&self, server: &str) -> History {
+        let text = |name| self.field(name).unwrap_or_default().to_owned();
+        let number = |name| self.field(name).and_then(|it| it.parse().ok());
+        let primary = self.field("master_host").map(|host| {
+            let is_local =
+                host == "localhost" || host.parse().is_ok_and(|it: IpAddr| it.is_loopback());
+            let is_remote = !server.starts_with('/')
+                && !host_of(server)
+                    .parse()
+                    .is_ok_and(|it: IpAddr| it.is_loopback());
+            address(
+                if is_local && is_remote {
+                    host_of(server)
+                } else {
+                    host
+                },
+                text("master_port"),
+            )
+        });
+        History {
+            run_id: text("run_id"),
+            id: text("master_replid"),
+            offset: number("slave_repl_offset")
+                .or(number("master_repl_offset"))
+                .unwrap_or(0),
+            former: (
+                text("master_replid2"),
+                number("second_repl_offset").unwrap_or(-1),
+            ),
+            primary,
+        }
+    }
+
     /// The databases that have keys.
     fn databases(&self) -> impl Iterator<Item = u64> {
         self.info
@@ -99,20 +138,31 @@ impl Server {
         entries.dedup();
         let mut first_error = None;
         for entry in entries {
+            let linked = Vec::from_iter(self.links.keys().cloned());
             match self.discover_at(&entry).await {
-                Ok(topology) => {
+                Ok((topology, histories)) => {
+                    let doubt = doubt_between(&self.histories, &histories);
+                    self.doubt = self.doubt.max(doubt);
+                    self.disturbances += u64::from(doubt.is_some());
+                    self.histories = histories;
                     self.disturbances += u64::from(topology != self.topology);
                     self.topology = topology;
                     return Ok(());
                 }
-                Err(Setback::Transient(error)) => first_error = first_error.or(Some(error)),
+                Err(Setback::Transient(error)) => {
+                    if linked.iter().any(|it| !self.links.contains_key(it)) {
+                        self.note_failure();
+                    }
+                    first_error = first_error.or(Some(error));
+                }
                 Err(fatal) => return Err(fatal),
             }
         }
         Err(Setback::Transient(first_error.unwrap_or_default()))
     }
 
-    async fn discover_at(&mut self, entry: &str) -> Result<Topology, Setback> {
+    async fn discover_at(&mut self, entry: &str) -> Result<(Topology, Histories), Setback> {
+        let mut histories = Histories::new();
         let (mut topology, mut addresses) = (Topology::default(), vec![entry.to_owned()]);
         let mode = match self.url.master.is_some() || self.url.is_sentinel {
             true => Some("sentinel".to_owned()),
@@ -152,9 +202,14 @@ impl Server {
                 .swaps()
                 .map(|it| it + topology.swaps.unwrap_or(0));
             let run_id = description.field("run_id").map(str::to_owned);
+            histories.insert(address.clone(), description.history(&address));
             topology.shards.push(Shard { address, run_id });
         }
-        Ok(topology)
+        Ok((topology, histories))
+    }
+
+    pub(super) async fn history_at(&mut self, address: &str) -> Result<History, Setback> {
+        Ok(self.describe(address).await?.history(address))
     }
 
     async fn describe(&mut self, address: &str) -> Result<Description, Setback> {
