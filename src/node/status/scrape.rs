@@ -50,7 +50,7 @@ impl NodeStatus {
             tombstones_held_seconds: self.tombstones_held().as_secs_f64(),
             evictions_capacity: stats.evictions_capacity,
             evictions_memory: stats.evictions_memory,
-            protected_evictions: self.context.store.protected_evictions().by_kind().into(),
+            protected_evictions: self.context.store.protected_evictions(),
             memory_protected_bytes: self.context.store.protected_bytes() as u64,
             expired: stats.expired,
             floors_raised: stats.floors_raised,

@@ -427,7 +427,7 @@ impl Snapshot {
         set.counter(
             "protected_evictions",
             "Protected entries that this node evicted, because they took more than their share of a limit: lock, list, stream, script or other. Also counted in evictions_total",
-            by("kind", &self.protected_evictions),
+            by("kind", &self.protected_evictions.by_kind()),
         );
         let states = [
             ("alive", self.members_alive),

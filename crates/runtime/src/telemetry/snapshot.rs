@@ -1,5 +1,6 @@
 //! Metrics that are read at each scrape from the store, the membership, the ring, the hints and the process.
 
+use shard_cache_core::store::ProtectedEvictions;
 use shard_cache_membership::{counters::CountersSnapshot, identity::NodeId};
 
 use super::{
@@ -54,7 +55,7 @@ figures! {
         /// Entries evicted because of the memory limit.
         pub evictions_memory: u64,
         /// Evicted entries that were not ordinary, by their kind.
-        pub protected_evictions: Vec<(&'static str, u64)>,
+        pub protected_evictions: ProtectedEvictions,
         /// Memory that locks and other protected entries use on this node, without those that server.cache.eviction never
         /// evicts. Above half of the limit, the node evicts them too.
         pub memory_protected_bytes: u64 => gauge,
