@@ -385,6 +385,7 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 	$(PYTHON) tests/redis/moving.py --untimed $(OR_SKIPPED)
 	$(PYTHON) tests/redis/sources.py $(OR_SKIPPED)
 	$(PYTHON) tests/redis/following.py $(OR_SKIPPED)
+	$(PYTHON) tests/redis/moments.py --keys 100000 --rate 2000 $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)
 
 prometheus: $(NODE_BUILD) ## Test metrics, alerts and dashboards with Prometheus and three nodes

@@ -85,7 +85,7 @@ hints: context replica staging transport
 slot_copy: cluster_map context hints removal replica staging transport wal
 repair: context hints replica slot_copy transport
 coordinator: backlog cluster_map context hints replica staging transport wal
-keyspace: context coordinator transport
+keyspace: context coordinator replica transport
 notifications: context transport
 expired_fields: context coordinator notifications
 popularity: context coordinator slot_copy transport

@@ -118,6 +118,9 @@ impl RequestGuard {
                 return rejected;
             }
         };
+        if op.is_write() && self.keyspace.is_paused(arrived) {
+            Box::pin(self.keyspace.await_resume()).await;
+        }
         // A node whose disk hangs gets no writes from its peers. Its updates would conflict with theirs, and time out anyway.
         if op == Op::Update
             && self.wal.is_behind()

@@ -5,6 +5,7 @@
 //!   `runs`: executes consecutive writes so that they become visible in their order.
 //! - `requests`, `multi_key`, `cluster`, `node_commands`: commands on one key, on several keys, on the cluster, and about
 //!   the node.
+//! - `backup`: the steps of a backup.
 //! - `errors`: the error replies to failed requests.
 //! - `single_owner`: commands on keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
@@ -17,6 +18,7 @@
 
 mod absent_watches;
 pub(super) mod access_set;
+mod backup;
 mod batches;
 pub(super) mod blocking;
 mod cluster;

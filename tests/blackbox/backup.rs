@@ -1,6 +1,6 @@
 //! `shard-cache backup` and `import`. `tests/redis/moving.py` tests them with Redis and Valkey.
 
-use std::{fs, net::SocketAddr};
+use std::{cell::Cell, convert::Infallible, fs, net::SocketAddr};
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
@@ -11,9 +11,15 @@ use tokio::{
 };
 
 use crate::{
-    harness::{Cluster, Options, command::run, node::scratch_file},
+    harness::{
+        Cluster, Options,
+        command::run,
+        node::{NodeProcess, scratch_file},
+    },
     resp::Connection,
 };
+
+const JOBS: usize = 3000;
 
 #[tokio::test]
 async fn a_backup_without_one_node_restores_all_types_into_a_cluster_of_another_size() {
@@ -222,4 +228,57 @@ async fn a_backup_does_not_change_the_order_of_eviction() {
         );
         fs::remove_file(&file).expect("it is removed");
     }
+}
+
+/// Moves jobs from database 0 to database 9 in order, and counts the moves.
+async fn move_jobs(node: &NodeProcess, moves: &Cell<usize>) -> Infallible {
+    let mut connection = Connection::to(node).await;
+    loop {
+        let number = moves.get();
+        let commands = format!(
+            "MULTI\r\nSELECT 0\r\nDEL job{number}\r\nSELECT 9\r\nSET job{number} done\r\nEXEC\r\n"
+        );
+        let replies = format!(
+            "+OK\r\n{}*4\r\n+OK\r\n:1\r\n+OK\r\n+OK\r\n",
+            "+QUEUED\r\n".repeat(4)
+        );
+        connection.expect(commands, replies).await;
+        moves.set(number + 1);
+        if moves.get() == JOBS {
+            return std::future::pending().await;
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_backup_has_each_transaction_whole_or_not_at_all() {
+    let (source, target) = (
+        Cluster::start(3, Options::default()).await,
+        Cluster::start(1, Options::default()).await,
+    );
+    let (file, moves) = (scratch_file("moment.rdb"), Cell::new(0));
+    let sets = String::from_iter((0..JOBS).map(|it| format!("SET job{it} open\r\n")));
+    Connection::to(&source[0])
+        .await
+        .expect(sets, "+OK\r\n".repeat(JOBS))
+        .await;
+    let backup = format!("backup {} -o json", file.display());
+    let saved = tokio::select! {
+        biased;
+        never = move_jobs(&source[1], &moves) => match never {},
+        ended = source[0].run(&backup) => ended.exits(0).json(),
+    };
+    assert!(saved["saved"] == JOBS && moves.get() > 0, "{saved}");
+    target[0]
+        .run(&format!("import {}", file.display()))
+        .await
+        .exits(0);
+    let mut reader = Connection::to(&target[0]).await;
+    let open: usize = reader.line("DBSIZE").await[1..].parse().expect("a number");
+    let names = String::from_iter((JOBS - open..JOBS).map(|it| format!(" job{it}")));
+    assert_eq!(
+        reader.line(&format!("EXISTS none{names}")).await,
+        format!(":{open}")
+    );
+    fs::remove_file(&file).expect("it is removed");
 }

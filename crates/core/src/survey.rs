@@ -33,6 +33,24 @@ pub enum SurveyKind {
     Seal(Version),
     /// Reports the access counts of popular values. This survey lists no slots, because its result counts in no quorum.
     Popular(Vec<AccessCount>),
+    /// Uses the journal with this id. This survey lists no slots. Its result has a [page](crate::store::JournalPage) in `keys`,
+    /// and the number of that page in `count`, which is 0 without the journal.
+    Journal(u64, JournalStep),
+}
+
+/// What a backup asks of each node. `docs/internals/import-backup.md` has the protocol.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum JournalStep {
+    /// Creates an empty journal.
+    Begin,
+    /// Takes keys from the journal.
+    Take,
+    /// Delays the writes of clients for a limited time, and takes keys.
+    Pause,
+    /// Ends the pause.
+    Resume,
+    /// Ends the pause and the journal.
+    End,
 }
 
 /// The result of a survey. Fields that were not requested have their default.

@@ -16,7 +16,7 @@ pub mod command;
 pub mod command_info;
 mod discovery;
 mod documentation;
-mod dumps;
+pub mod dumps;
 pub mod entry;
 pub mod events;
 mod expiry;

@@ -97,6 +97,11 @@ async fn free_fields(
     key: Key,
 ) -> Option<()> {
     yield_to_ready_tasks().await;
+    context
+        .replica
+        .write_pause()
+        .await_end(&*context.clock)
+        .await;
     let delay = DELAY_MILLIS + RANK_DELAY_MILLIS * coordinator.owner_rank(&key)? as u64;
     let due = coordinator.now_millis().saturating_sub(delay);
     let state = || {

@@ -5,8 +5,9 @@
 //! of that slot. Slots without a quorum are queried again until the deadline.
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
-//! - `scan`, `flush`, `count`, `copies`: the operations. `cursor`: cursors of scans, as clients see them.
+//! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
 
+mod backup;
 mod copies;
 mod count;
 mod cursor;
@@ -21,7 +22,10 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-pub use self::copies::Copies;
+pub use self::{
+    backup::{BackupError, ChangedKeys, Cut},
+    copies::Copies,
+};
 use crate::{
     clock::Monotonic,
     context::NodeContext,

@@ -12,12 +12,13 @@ mod failed_log;
 mod proposals;
 mod reads;
 mod survey;
+pub mod write_pause;
 
 use std::sync::Arc;
 
 use bytes::Bytes;
 
-use self::chains::Chains;
+use self::{chains::Chains, write_pause::WritePause};
 use crate::{
     clock::Now,
     intent::Outline,
@@ -63,6 +64,7 @@ pub struct Replica {
     limits: ValueLimits,
     staging: Arc<Staging>,
     chains: Arc<Chains>,
+    write_pause: Arc<WritePause>,
     wal: Wal,
 }
 
@@ -79,6 +81,7 @@ impl Replica {
             decode_function: |_| None,
             limits: ValueLimits::default(),
             chains: Arc::default(),
+            write_pause: Arc::default(),
             wal: Wal::default(),
         }
     }
@@ -109,6 +112,11 @@ impl Replica {
     #[inline]
     pub const fn staging(&self) -> &Arc<Staging> {
         &self.staging
+    }
+
+    #[inline]
+    pub fn write_pause(&self) -> &WritePause {
+        &self.write_pause
     }
 
     pub const fn chains(&self) -> &Arc<Chains> {

@@ -104,6 +104,9 @@ impl RequestGuard {
         updates: impl Iterator<Item = (Condition, Change)>,
         is_chain: bool,
     ) -> Option<Vec<Result<CommandResult, ApiError>>> {
+        if self.keyspace.is_paused(arrived) {
+            Box::pin(self.keyspace.await_resume()).await;
+        }
         let mut options = self.default_options(arrived).ok()?;
         let _permit = self
             .admit_batch(Api::Resp, keys.len(), &mut options)
@@ -155,6 +158,9 @@ impl RequestGuard {
         sets: &[Set],
         is_chain: bool,
     ) -> Option<Vec<Result<CommandResult, ApiError>>> {
+        if self.keyspace.is_paused(arrived) {
+            Box::pin(self.keyspace.await_resume()).await;
+        }
         let mut options = self.default_options(arrived).ok()?;
         let _permit = self.admit_batch(api, sets.len(), &mut options).await?;
         let count = sets.len() as u64;

@@ -38,7 +38,7 @@ impl RequestGuard {
     /// Starts a series of requests that arrived at `arrived`. `first` is the key of the first request.
     ///
     /// Returns `None` if the requests must take the general path: the key has other owners, the node is shedding requests,
-    /// its disk is behind, writes have keyspace events, or the log level is debug, where each request is logged. The caller
+    /// its disk is behind, writes are paused or have keyspace events, or the log level is debug, where each request is logged. The caller
     /// must write the write-ahead log before it sends the replies.
     pub(crate) fn begin_single_owner(
         &self,
@@ -46,7 +46,10 @@ impl RequestGuard {
         arrived: Monotonic,
         first: &Key,
     ) -> Option<SingleOwnerRequests<'_>> {
-        if tracing::enabled!(tracing::Level::DEBUG) || self.has_events() {
+        if tracing::enabled!(tracing::Level::DEBUG)
+            || self.has_events()
+            || self.keyspace.is_paused(arrived)
+        {
             return None;
         }
         self.begin(api, arrived, |options| {

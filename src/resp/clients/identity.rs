@@ -55,6 +55,7 @@ pub(in crate::resp) fn authorize_question(
         Question::RandomKey
         | Question::Count
         | Question::DataId
+        | Question::Backup(_)
         | Question::SetEvents(_)
         | Question::Flush
         | Question::FlushAll

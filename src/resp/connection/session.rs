@@ -418,6 +418,9 @@ impl Session {
             SessionCommand::User => Reply::text(self.client.profile.labels().user()),
             SessionCommand::SetReplies(mode) => self.set_replies(mode),
             SessionCommand::Ignored => OK,
+            SessionCommand::Backup(it) => {
+                return self.step(ParsedCommand::Cluster(Question::Backup(it)));
+            }
             SessionCommand::AllKeys => {
                 (self.serves_all_keys, self.routes) = (true, None);
                 (self.is_redirecting, self.has_unreported_loss) = (false, false);

@@ -81,6 +81,7 @@ impl Requests {
                 });
                 id.await.map(|id| Reply::text(format!("{id:016x}")))
             }
+            Question::Backup(command) => Box::pin(self.back_up(*command)).await,
             Question::Flush => self.flush(Scope::Database(database)).await,
             Question::FlushAll => self.flush(Scope::All).await,
             Question::LoadScript(text) => {
@@ -224,7 +225,7 @@ impl Requests {
     }
 
     /// Executes an operation on the keyspace. Admission control and metrics are the same as for other requests.
-    async fn ask_keyspace<T: Default>(
+    pub(super) async fn ask_keyspace<T: Default>(
         &self,
         op: Op,
         ask: impl AsyncFnOnce(Monotonic) -> Result<T, ApiError>,

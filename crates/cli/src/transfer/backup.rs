@@ -1,40 +1,48 @@
 //! `shard-cache backup`: writes all keys to an RDB file.
+//!
+//! - `copy`: reads keys into the `spool`, from which the file is written. `draft`: both files while they are incomplete.
+//! - `changes`: the keys that change meanwhile. `moment`: copies these again, until the spool shows one moment.
 
-use std::{
-    collections::HashSet,
-    fs::{self, File},
-    io,
-    os::unix::fs::OpenOptionsExt as _,
-    path::{Path, PathBuf},
-};
+mod changes;
+mod copy;
+mod draft;
+mod moment;
+mod spool;
 
-use bytes::Bytes;
+use std::{cell::RefCell, fs::File, io, path::PathBuf, time::Duration};
+
 use bytesize::ByteSize;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
+use self::{
+    copy::Copier,
+    draft::Draft,
+    spool::{Record, Spool, unwritable},
+};
 use super::{
-    cluster::{Cluster, unexpected},
-    link::{Reply, command},
+    cluster::Cluster,
     signals::Signals,
     tally::{Tally, name_of},
 };
 use crate::{
+    clock::{Clock as _, SystemClock},
     connection::{QueryArguments, block_on},
     exit::{Exit, Failure},
-    forms,
-    key::DATABASES,
-    output,
+    forms, output,
     rdb::{
         Dialect,
         file::{Caveat, Writer},
     },
 };
 
+/// While the command writes the file, it checks for signals after this many keys.
+const UNINTERRUPTED_KEYS: u64 = 10_000;
+
 /// Write all keys of the cluster to an RDB file, which `shard-cache import` and Redis can load.
 ///
-/// The backup is consistent for each key, and not a snapshot of one moment. If a node fails, the command continues at another
-/// one. It replaces the file only when the backup is complete. It fails if the cluster is flushed or loses slots meanwhile.
+/// The backup shows one moment near its end, and has each transaction whole or not at all. For that, it pauses writes for at
+/// most 0.2 s. If a node fails, the command begins again at another one. It replaces the file only when the backup is complete. It fails if the cluster is flushed or loses slots meanwhile.
 #[derive(Debug, Args)]
 pub struct BackupArguments {
     /// The file to write.
@@ -44,6 +52,9 @@ pub struct BackupArguments {
     /// hold the expiries of hash fields.
     #[arg(long = "for", value_name = "SERVER", value_enum, value_parser = forms::keyword::<Target>())]
     target: Option<Target>,
+    /// Do not pause writes. The backup is then consistent only for each key, and can have a part of a transaction.
+    #[arg(long)]
+    per_key: bool,
     #[command(flatten)]
     query: QueryArguments,
 }
@@ -76,86 +87,44 @@ impl Target {
     }
 }
 
-/// A file beside the target, which is removed unless it replaces the target.
-struct Draft {
-    path: PathBuf,
-    target: PathBuf,
-}
-
-impl Draft {
-    fn create(target: &Path) -> io::Result<(Self, File)> {
-        // A symbolic link stays, and its target is replaced.
-        let target = fs::canonicalize(target).or_else(|_| std::path::absolute(target))?;
-        if target.exists() && !target.is_file() {
-            return Err(io::Error::other("it is not a regular file"));
-        }
-        let mut path = target.clone().into_os_string();
-        path.push(format!(".{:08x}.partial", std::process::id()));
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&path)?;
-        Ok((
-            Self {
-                path: path.into(),
-                target,
-            },
-            file,
-        ))
-    }
-
-    fn publish(self, file: &File) -> io::Result<()> {
-        if let Ok(old) = self.target.metadata() {
-            file.set_permissions(old.permissions())?;
-        }
-        file.sync_all()?;
-        fs::rename(&self.path, &self.target)?;
-        self.target
-            .parent()
-            .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        drop(fs::remove_file(&self.path));
-    }
-}
-
 pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
     let (name, tally) = (arguments.file.display().to_string(), Tally::new("saved"));
-    let unwritable = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
+    let failed = |error: io::Error| Failure::system(&format!("cannot write {name}"), &error);
     let (bytes, readers) = block_on(async {
         let mut signals = Signals::listen()?;
-        let (draft, file) = Draft::create(&arguments.file).map_err(unwritable)?;
+        let (draft, file) = Draft::create(&arguments.file, "partial").map_err(failed)?;
         let mut writer =
-            Writer::new(file, arguments.target.map(Target::dialect)).map_err(unwritable)?;
+            Writer::new(file, arguments.target.map(Target::dialect)).map_err(failed)?;
+        let (_spool_draft, spool) = Draft::create(&arguments.file, "spool").map_err(failed)?;
         let save = async {
-            let cluster = Cluster::connect(&arguments.query).await?;
-            cluster.pin_data().await?;
-            for database in 0..DATABASES {
-                save_database(&cluster, database, &mut writer, &tally).await?;
+            let copier = Copier {
+                cluster: Cluster::connect(&arguments.query).await?,
+                spool: RefCell::new(Spool::new(spool)),
+                tally: &tally,
+            };
+            copier.cluster.pin_data().await?;
+            match arguments.per_key {
+                true => copier.copy_all().await?,
+                false => moment::copy(&copier).await?,
             }
-            cluster.pin_data().await
+            copier.cluster.pin_data().await?;
+            write(copier.spool.into_inner(), &mut writer, &tally).await
         };
         let saved: Result<(), Failure> = tokio::select! {
             biased;
             cause = signals.next() => Err(Failure::failed(cause)),
-            saved = save => saved,
+            saved = Box::pin(save) => saved,
         };
         saved.map_err(|failure| Failure {
             message: format!("{}; {name} is unchanged", failure.message),
             ..failure
         })?;
         let readers = writer.readers();
-        let (file, bytes) = writer.finish().map_err(unwritable)?;
+        let (file, bytes) = writer.finish().map_err(failed)?;
         draft
             .publish(&file)
             .map(|()| (bytes, readers))
-            .map_err(unwritable)
+            .map_err(failed)
     })?;
     let text = format!("{} to {name} ({})", tally.summary(), ByteSize(bytes));
     if arguments.target.is_none() && !readers.ends_with("and Valkey") {
@@ -170,54 +139,34 @@ pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
     Ok(tally.exit())
 }
 
-async fn save_database(
-    cluster: &Cluster,
-    database: u8,
-    writer: &mut Writer<File>,
-    tally: &Tally,
-) -> Result<(), Failure> {
-    let (mut cursor, mut previous) = (Bytes::from("0"), HashSet::new());
-    loop {
-        let mut keys;
-        (cursor, keys) = cluster.scan(database, &cursor).await?;
-        // A page can begin with the last keys of the page before it. Redis refuses a file that has a key twice.
-        if !keys.is_empty() {
-            let repeated =
-                std::mem::replace(&mut previous, HashSet::from_iter(keys.iter().cloned()));
-            keys.retain(|key| !repeated.contains(key));
+/// Writes the last record of each key.
+async fn write(spool: Spool, writer: &mut Writer<File>, tally: &Tally) -> Result<(), Failure> {
+    let (mut records, clock) = (spool.into_latest()?, SystemClock::new());
+    tally.keys.set(0);
+    while let Some(Record {
+        database,
+        key,
+        expires_at,
+        payload,
+    }) = records.next_value()?
+    {
+        let added = writer.add((database, &key), expires_at, &payload);
+        match added.map_err(unwritable)? {
+            Some(Caveat::NoFieldExpiries) => tally.skip(
+                database.into(),
+                &key,
+                "only the expiries of its fields, which this server lacks",
+            ),
+            Some(Caveat::CrashesNewerServers) => output::warn([format!(
+                "Redis 8.8 and Valkey 9.1 would crash on the stream {}",
+                name_of(database.into(), &key)
+            )]),
+            None => {}
         }
-        let reads = Vec::from_iter(keys.iter().map(|key| command(&[&b"DUMPEX"[..], key])));
-        let save = |index: usize, reply: Reply| match reply.items() {
-            [Reply::Text(payload), Reply::Integer(at)] => {
-                let added = writer.add(
-                    (database, &keys[index]),
-                    Some(*at).filter(|it| *it >= 0),
-                    payload,
-                );
-                let key = &keys[index];
-                match added
-                    .map_err(|error| Failure::failed(format!("cannot write the backup: {error}")))?
-                {
-                    Some(Caveat::NoFieldExpiries) => tally.skip(
-                        database.into(),
-                        key,
-                        "only the expiries of its fields, which this server lacks",
-                    ),
-                    Some(Caveat::CrashesNewerServers) => output::warn([format!(
-                        "Redis 8.8 and Valkey 9.1 would crash on the stream {}",
-                        name_of(database.into(), key)
-                    )]),
-                    None => {}
-                }
-                tally.count();
-                Ok(())
-            }
-            _ if reply == Reply::Null => Ok(()),
-            _ => Err(unexpected(&reply)),
-        };
-        cluster.execute(database, &reads, save).await?;
-        if cursor == "0" {
-            return Ok(());
+        tally.keys.update(|it| it + 1);
+        if tally.keys.get().is_multiple_of(UNINTERRUPTED_KEYS) {
+            clock.sleep(Duration::from_millis(1)).await;
         }
     }
+    Ok(())
 }

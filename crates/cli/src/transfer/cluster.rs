@@ -225,6 +225,22 @@ impl Cluster {
         }
     }
 
+    /// An idle connection, or a new one. After the inner error, the next node is preferred.
+    pub(super) async fn take_link(&self) -> Result<Result<Link, String>, Failure> {
+        let (idle, node) = (self.idle.borrow_mut().pop(), self.preferred.get());
+        if let Some(link) = idle {
+            return Ok(Ok(link));
+        }
+        let mut link = match self.open().await? {
+            Ok(link) => link,
+            failed => return Ok(failed),
+        };
+        let checked = self.check_node(&mut link).await?;
+        Ok(checked
+            .map(|()| link)
+            .inspect_err(|_| self.prefer_after(node)))
+    }
+
     /// Sends encoded commands to one node as a pipeline, and passes each reply to `handle` with the index of its command.
     /// Returns an inner error if the connection fails.
     pub(super) async fn attempt(
@@ -233,19 +249,10 @@ impl Cluster {
         commands: &[&[u8]],
         mut handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
     ) -> Result<Result<(), String>, Failure> {
-        let (idle, node) = (self.idle.borrow_mut().pop(), self.preferred.get());
-        let mut link = match idle {
-            Some(link) => link,
-            None => match self.open().await? {
-                Ok(mut link) => match self.check_node(&mut link).await? {
-                    Ok(()) => link,
-                    Err(error) => {
-                        self.prefer_after(node);
-                        return Ok(Err(error));
-                    }
-                },
-                Err(error) => return Ok(Err(error)),
-            },
+        let node = self.preferred.get();
+        let mut link = match self.take_link().await? {
+            Ok(link) => link,
+            Err(error) => return Ok(Err(error)),
         };
         let select = command(&["SELECT", &database.to_string()]);
         let pipeline = [&[&select[..]], commands].concat().concat();

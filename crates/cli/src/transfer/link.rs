@@ -298,6 +298,21 @@ impl Link {
         }
     }
 
+    /// If the next reply is an array, receives only its length. Each of its elements is then a reply of its own.
+    pub(super) async fn receive_length(&mut self) -> Result<Option<usize>, String> {
+        while self.input.len() < 2 {
+            self.read(0).await?;
+        }
+        if self.input[0] != b'*' || !self.input[1].is_ascii_digit() {
+            return Ok(None);
+        }
+        let line = self.line().await?;
+        let length = str::from_utf8(&line[1..])
+            .ok()
+            .and_then(|it| it.parse().ok());
+        length.map(Some).ok_or_else(|| NO_REDIS.to_owned())
+    }
+
     /// Whether the server has closed the connection. Discards the replies that have arrived, and does not wait.
     pub(super) fn is_closed(&mut self) -> bool {
         loop {
@@ -357,14 +372,17 @@ impl Link {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::{join, repeat, sink};
+    use std::io::Cursor;
+
+    use tokio::io::{AsyncReadExt, join, repeat, sink};
 
     use super::*;
 
     #[tokio::test]
     async fn a_string_that_is_too_large_becomes_an_error_and_keeps_the_link_usable() {
         let string = repeat(0).take(STRING_BYTES_MAX as u64 + 1);
-        let replies = b"$1073741825\r\n".chain(string).chain(&b"\r\n:7\r\n"[..]);
+        let (head, tail) = (Cursor::new(b"$1073741825\r\n"), Cursor::new(b"\r\n:7\r\n"));
+        let replies = AsyncReadExt::chain(AsyncReadExt::chain(head, string), tail);
         let mut link = Link {
             address: String::new(),
             stream: Box::new(join(replies, sink())),

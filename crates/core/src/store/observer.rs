@@ -1,12 +1,23 @@
-//! Reports of changed keys, for clients that wait for a key or keep a local copy of it.
+//! Reports of changed keys, for clients that wait for a key or keep a local copy of it, and for the journals of backups.
 
 use std::sync::{
     OnceLock,
-    atomic::{AtomicBool, Ordering::SeqCst},
+    atomic::{AtomicBool, AtomicU8, Ordering::SeqCst},
 };
 
-use super::{Absence, Lookup};
-use crate::{key::Database, version::Version};
+use super::{
+    Absence, Lookup,
+    journal::{JournalPage, Journals},
+};
+use crate::{
+    key::Database,
+    sync::{Mutex, lock},
+    version::Version,
+};
+
+/// The bits of [`Observer::recipients`].
+const SINK: u8 = 1;
+const JOURNALS: u8 = 2;
 
 /// The state of a key on an owner. Each change of the key gives it a higher revision.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -71,10 +82,11 @@ pub trait ChangeSink: Send + Sync + 'static {
     fn flushed(&self, database: Database, version: Version);
 }
 
-/// Passes the changes of a store to a [`ChangeSink`]. While it is inactive, a change costs one atomic load.
+/// Passes the changes of a store to a [`ChangeSink`] and to journals. Without recipients, a change costs one atomic load.
 #[derive(Default)]
 pub struct Observer {
-    is_active: AtomicBool,
+    recipients: AtomicU8,
+    journals: Mutex<Journals>,
     reports_ends: AtomicBool,
     sink: OnceLock<Box<dyn ChangeSink>>,
 }
@@ -87,19 +99,66 @@ impl Observer {
 
     /// After an activation, each change is either reported or visible to the next read.
     pub fn set_active(&self, is_active: bool) {
-        self.is_active.store(is_active, SeqCst);
+        self.set_recipient(SINK, is_active);
+    }
+
+    fn set_recipient(&self, bit: u8, is_set: bool) {
+        match is_set {
+            true => self.recipients.fetch_or(bit, SeqCst),
+            false => self.recipients.fetch_and(!bit, SeqCst),
+        };
+    }
+
+    fn with_journals<T>(&self, change: impl FnOnce(&mut Journals) -> T) -> T {
+        let journals = &mut *lock(&self.journals);
+        let result = change(journals);
+        self.set_recipient(JOURNALS, !journals.is_empty());
+        result
+    }
+
+    /// Afterwards, each value, tombstone or intent is either visible to the next read, or adds its key to the journal.
+    /// Expiries and evictions add no keys.
+    pub fn begin_journal(&self, id: u64, now_millis: u64) {
+        self.with_journals(|it| it.begin(id, now_millis));
+    }
+
+    /// Removes keys from a journal. `None` if the journal has ended.
+    pub fn take_from_journal(&self, id: u64, now_millis: u64) -> Option<JournalPage> {
+        self.with_journals(|it| it.take(id, now_millis))
+    }
+
+    pub fn end_journal(&self, id: u64) {
+        self.with_journals(|it| it.end(id));
+    }
+
+    #[inline]
+    pub(super) fn stored_intent(&self, key: &[u8], version: Version) {
+        if self.recipients.load(SeqCst) & JOURNALS != 0 {
+            self.add_to_journals(key, version);
+        }
+    }
+
+    #[cold]
+    fn add_to_journals(&self, key: &[u8], version: Version) {
+        if !Database::is_internal(key) {
+            self.with_journals(|it| it.add(key, version.stamp.millis()));
+        }
     }
 
     #[inline]
     pub(super) fn changed(&self, key: &[u8], revision: Revision) {
-        if self.is_active.load(SeqCst) {
+        if self.recipients.load(SeqCst) != 0 {
             self.report(key, revision);
         }
     }
 
     #[cold]
     fn report(&self, key: &[u8], revision: Revision) {
-        if let Some(sink) = self.sink.get() {
+        let recipients = self.recipients.load(SeqCst);
+        if recipients & JOURNALS != 0 && !revision.has_ended {
+            self.add_to_journals(key, revision.version);
+        }
+        if let Some(sink) = self.sink.get().filter(|_| recipients & SINK != 0) {
             sink.changed(key, revision);
         }
     }

@@ -107,6 +107,7 @@ pub enum Question {
     RandomKey,
     Count,
     DataId,
+    Backup(Box<BackupCommand>),
     Flush,
     FlushAll,
     /// Makes a script known to all nodes, so that it can be called by its digest.
@@ -125,6 +126,24 @@ impl Question {
     pub const fn is_flush(&self) -> bool {
         matches!(self, Self::Flush | Self::FlushAll)
     }
+}
+
+/// A step of a backup. `id` is chosen by the client, and `token` is from the previous reply.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum BackupCommand {
+    Begin {
+        id: u64,
+    },
+    Changes {
+        id: u64,
+        token: u64,
+    },
+    /// `keys` have changed, and the client has not read them again. They are in their stored form.
+    Cut {
+        id: u64,
+        token: u64,
+        keys: Vec<Bytes>,
+    },
 }
 
 /// A command that concerns the subscribers of all nodes.
@@ -224,6 +243,8 @@ pub enum SessionCommand {
     AllKeys,
     /// DEADLINE: after this time, the node closes the connection instead of executing its commands.
     Deadline(Duration),
+    /// Scripts cannot call it. The session passes it on as a [`Question`].
+    Backup(Box<BackupCommand>),
     Multi,
     Exec,
     Discard,

@@ -4,13 +4,14 @@ use std::time::Duration;
 
 use super::{
     call::Call,
-    command::{ParsedCommand, Question, SessionCommand},
+    command::{BackupCommand, ParsedCommand, Question, SessionCommand},
     entry::{Entry, Life},
     expiry::bounded,
     members::on_key,
     row::{Group, ParseResult, other, read, write},
 };
 use crate::{
+    key::Database,
     rdb::{self, Contents, Settings, Skipped},
     store::Value,
     wire::{
@@ -19,7 +20,7 @@ use crate::{
         parser::Arguments,
         reply::streamed::{STREAMED_BYTES_MIN, Shape, Streamed, bulk},
         reply::{OK, Reply},
-        subcommand::lower,
+        subcommand::{Subcommand, lower},
     },
 };
 
@@ -50,11 +51,54 @@ pub(crate) const GROUPS: &[Group] = &[
             other("allkeys", 1, |_| {
                 Ok(ParsedCommand::Session(SessionCommand::AllKeys))
             }),
+            other("backup", -2, backup).options("BEGIN CHANGES CUT"),
             other("deadline", 2, deadline),
         ],
         differences: "Only shard-cache has these commands, which [`import` and `backup`](internals/import-backup.md#commands) use.",
     },
 ];
+
+/// `BACKUP BEGIN id`, `BACKUP CHANGES id token` and `BACKUP CUT id token [database key ...]`
+fn backup(command: &Arguments) -> ParseResult {
+    let part = Subcommand::of("backup", command);
+    let number = |place| integer(command.get(place)).map(i64::cast_unsigned);
+    let step = match part.name.as_str() {
+        "begin" => {
+            part.check(3)?;
+            BackupCommand::Begin { id: number(2)? }
+        }
+        "changes" => {
+            part.check(4)?;
+            BackupCommand::Changes {
+                id: number(2)?,
+                token: number(3)?,
+            }
+        }
+        "cut" => {
+            part.check(-4)?;
+            let key_at = |place| {
+                let database = u8::try_from(number(place)?).ok().and_then(Database::new);
+                let database = database.filter(|_| place + 1 < command.len());
+                Ok(database
+                    .ok_or(Fault::Syntax)?
+                    .stored(command.bytes(place + 1)))
+            };
+            let keys = (4..command.len())
+                .step_by(2)
+                .map(key_at)
+                .collect::<Result<_, Fault>>()?;
+            BackupCommand::Cut {
+                id: number(2)?,
+                token: number(3)?,
+                keys,
+            }
+        }
+        _ => return Err(part.unknown()),
+    };
+    Ok(ParsedCommand::Session(SessionCommand::Backup(Box::new(
+        step,
+    ))))
+}
 
 /// `DEADLINE millis`
 fn deadline(command: &Arguments) -> ParseResult {
@@ -87,7 +131,8 @@ fn dump(entry: &Entry) -> Reply {
     }
 }
 
-fn dump_with_expiry(entry: &Entry) -> Reply {
+/// The reply to DUMPEX.
+pub fn dump_with_expiry(entry: &Entry) -> Reply {
     match dump(entry) {
         Reply::Null => Reply::NullArray,
         payload => Reply::Array(vec![

@@ -6,7 +6,8 @@ use crate::{
     clock::Now,
     key::{Database, Slot},
     ring::slot::Vote,
-    survey::{Survey, SurveyKind, SurveyResult},
+    store::JournalPage,
+    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
     version::{DRIFT_MAX_MILLIS, Version},
 };
 
@@ -73,6 +74,12 @@ impl Replica {
                     (self.store).announce_flush(flushed, self.snapshot.generation());
                 }
             }
+            SurveyKind::Journal(id, step) => {
+                if let Some(page) = self.use_journal(*id, *step, now) {
+                    (result.count, result.keys.keys) = (page.number, page.keys);
+                    result.keys.next_cursor = page.has_more.then_some(0);
+                }
+            }
             SurveyKind::Seal(version) => {
                 let has_vote = before.iter().any(Option::is_some);
                 if !has_vote
@@ -99,6 +106,24 @@ impl Replica {
         result.votes = votes.collect();
         result.clock = self.clock.now(now.wall_millis);
         result
+    }
+
+    fn use_journal(&self, id: u64, step: JournalStep, now: Now) -> Option<JournalPage> {
+        let (observer, now_millis) = (self.store.observer(), self.now_millis(now));
+        match step {
+            JournalStep::Begin => observer.begin_journal(id, now_millis),
+            JournalStep::Take => {}
+            JournalStep::Pause => self.write_pause.begin(now.monotonic),
+            JournalStep::Resume => {
+                self.write_pause.end();
+                return None;
+            }
+            JournalStep::End => {
+                self.write_pause.end();
+                observer.end_journal(id);
+            }
+        }
+        observer.take_from_journal(id, now_millis)
     }
 
     /// Whether this node may apply a flush.

@@ -6,7 +6,7 @@
 
 use shard_cache_proto::peer::{
     self,
-    survey_request::{Flush, Keys, Subject as WireSubject},
+    survey_request::{Flush, Journal, Keys, Subject as WireSubject, journal::Step},
 };
 
 use super::{
@@ -21,7 +21,7 @@ use crate::{
     ring::slot::Vote,
     slot_set::SlotSet,
     store::{KeyPage, KeysWanted, Lacking},
-    survey::{Survey, SurveyKind, SurveyResult},
+    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
     version::Stamp,
 };
 
@@ -58,6 +58,16 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
             flushed: encode_flushed(flushed),
         })),
         SurveyKind::Seal(version) => Some(WireSubject::Seal(encode_ballot(*version))),
+        SurveyKind::Journal(id, step) => Some(WireSubject::Journal(Journal {
+            id: *id,
+            step: match step {
+                JournalStep::Begin => Step::Begin,
+                JournalStep::Take => Step::Take,
+                JournalStep::Pause => Step::Pause,
+                JournalStep::Resume => Step::Resume,
+                JournalStep::End => Step::End,
+            } as i32,
+        })),
     };
     let configurations = configurations.values.into_iter();
     peer::SurveyRequest {
@@ -101,6 +111,16 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
                 SurveyKind::AnnouncedFlush(decode_flushed(&flush.flushed))
             }
             Some(WireSubject::Seal(version)) => SurveyKind::Seal(decode_ballot(version)),
+            Some(WireSubject::Journal(journal)) => SurveyKind::Journal(
+                journal.id,
+                match journal.step() {
+                    Step::Begin => JournalStep::Begin,
+                    Step::Take => JournalStep::Take,
+                    Step::Pause => JournalStep::Pause,
+                    Step::Resume => JournalStep::Resume,
+                    Step::End => JournalStep::End,
+                },
+            ),
         },
     })
 }
