@@ -1,11 +1,11 @@
 //! Lists keys in pages.
 //!
-//! The coordinator asks a read quorum of each slot's owners for the names of their keys, without values. If all
+//! The coordinator asks the reachable owners of each slot for the names of their keys, without values. If all
 //! answering owners list a key, the key exists. If only some of them list it, it may have just been written or deleted.
 //! The coordinator then reads the key to find out whether it exists.
 //!
-//! If a member evicts, the coordinator asks all reachable owners. Otherwise it would overlook a value that one owner has
-//! evicted and another has not received yet.
+//! A read quorum must answer, and the coordinator waits briefly for the other owners. It would otherwise overlook a value
+//! that one owner has not received yet, and that another has evicted or is still proposing in a chain.
 //!
 //! Keys are ordered by their *position*, a number that consists of the key's slot and a part of its hash. An owner may
 //! truncate its answer, and then reports the position at which it stopped. A page ends at the lowest position at which
@@ -25,7 +25,7 @@ use futures_util::future::join_all;
 
 use super::{
     Keyspace, ScanPage, ScanRequest, cursor,
-    query::{NEAREST_WAIT_MAX, Recipients},
+    query::Recipients,
     tally::{Quorum, SlotTally, Tally},
 };
 use crate::{
@@ -135,7 +135,6 @@ impl Keyspace {
         slots: usize,
         deadline: Monotonic,
     ) -> Result<KeyPage, RequestError> {
-        let clock = &self.context.clock;
         let mut attempts = 0;
         loop {
             attempts += 1;
@@ -143,25 +142,15 @@ impl Keyspace {
             let all = snapshot
                 .slots()
                 .filter(|slot| reaches(*slot, wanted.cursor) && self.covers(*slot));
-            let quorum = match self.is_any_member_evicting() {
-                true => Quorum::Reachable,
-                false => Quorum::Read,
-            };
-            let mut tally = self.tally(quorum, all.take(slots))?;
+            let mut tally = self.tally(Quorum::Reachable, all.take(slots))?;
             let Some(last) = tally.slots.last() else {
                 return Ok(KeyPage::default());
             };
             let after = last.slot.0.checked_add(1).map(Slot);
             let end = after.filter(|slot| snapshot.configuration(*slot).is_some());
-            let left = deadline.saturating_sub(clock.monotonic());
-            // The first attempt queries only as many owners as the quorum needs. Later attempts query all owners.
-            let (recipients, time) = match attempts {
-                1 if quorum == Quorum::Read => (Recipients::Needed, NEAREST_WAIT_MAX.min(left / 3)),
-                _ => (Recipients::All, left),
-            };
-            let until = clock.monotonic() + time;
             let subject = SurveyKind::Keys(wanted.clone());
-            self.query(&mut tally, recipients, &subject, until).await;
+            self.query(&mut tally, Recipients::All, &subject, deadline)
+                .await;
             let listed = self.merge_keys(&tally, wanted, end.map(Store::cursor_of));
             if listed.next_cursor.is_none_or(|next| next > wanted.cursor) {
                 return self.confirm(listed, wanted.cursor, deadline).await;
@@ -179,13 +168,6 @@ impl Keyspace {
                 });
             }
         }
-    }
-
-    fn is_any_member_evicting(&self) -> bool {
-        let context = &self.context;
-        let members = Vec::from_iter(context.view.borrow().present().map(|it| it.node_id));
-        let evicts = |node| context.transport.evicts_at_entries(node).is_some();
-        context.replica.evicts_at_entries() > 0 || members.into_iter().any(evicts)
     }
 
     /// Merges the answers of the owners. `end` is the position after the queried slots.

@@ -196,6 +196,20 @@ async fn scans_return_every_key_that_a_quorum_has_stored() {
 }
 
 #[tokio::test]
+async fn a_scan_finds_the_keys_of_a_chain_that_only_one_peer_has_stored() {
+    let world = TestCluster::new();
+    let chains = world.keyspace.context.replica.chains();
+    let mut pending = chains.begin(Monotonic::ZERO);
+    for (name, peer) in [("a", PEER), ("b", OTHER)] {
+        let record = record(Duration::ZERO);
+        assert!(pending.add(&key(name), record.version));
+        world.peers.store(peer).merge(&key(name), record, 0);
+    }
+    let listed = names(world.scan(Database::DEFAULT, "", 10).await);
+    assert!(listed.iter().eq(["a", "b"]), "{listed:?}");
+}
+
+#[tokio::test]
 async fn a_large_count_is_exact_although_owners_differ() {
     let world = TestCluster::new();
     let store = |name: String, nodes: &[_]| {
