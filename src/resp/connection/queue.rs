@@ -139,13 +139,19 @@ impl Connection {
             path: CommandPath::Run(kind),
             blocker: None,
             protocol,
+            ref step,
             ..
         }) = writes.clone().next()
         else {
             return false;
         };
+        let tracked = step.tracked().cloned();
         let count = writes
-            .take_while(|it| it.blocker.is_none() && it.protocol == protocol)
+            .take_while(|it| {
+                it.blocker.is_none()
+                    && it.protocol == protocol
+                    && it.step.tracked() == tracked.as_ref()
+            })
             .count();
         if self.last_of_run.is_some() {
             // The writes may have waited for the previous run.
@@ -154,11 +160,17 @@ impl Connection {
         }
         // As in a batch, the replies never wait for room.
         let end = self.window.first().wrapping_add(self.window.len());
-        let (requests, mut places) = (self.requests_at(end), Vec::with_capacity(count));
+        let (mut requests, mut places) = (self.requests_at(end), Vec::with_capacity(count));
+        if tracked.is_some() {
+            requests = requests.tracked_by(tracked);
+        }
         let members = self.queued.extract_if(.., |it| it.is_in_run()).take(count);
         let steps = members.map(|it| {
             places.push(it.place);
-            it.step
+            if matches!(it.step, Step::Muted(_)) {
+                self.window.mute(it.place);
+            }
+            it.step.into_unwrapped()
         });
         let writes = Writes::of(kind, steps, count);
         let previous = std::mem::replace(&mut self.last_key_of_run, writes.last_hash());

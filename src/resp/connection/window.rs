@@ -16,7 +16,7 @@ use crate::{
     frontend::{Reservation, transit::SMALL_BYTES},
     resp::{
         execute::access_set::{AccessSet, Order},
-        wire::reply::{Protocol, Reply},
+        wire::reply::{NOTHING, Protocol, Reply},
     },
 };
 
@@ -37,6 +37,8 @@ struct Command {
     protocol: Protocol,
     /// `None` until the command has finished.
     reply: Option<Reply>,
+    /// Whether the reply is replaced by nothing.
+    is_muted: bool,
     /// Memory that large arguments have reserved in the node's budget for data in transit (`frontend::transit`).
     reservation: Reservation,
 }
@@ -168,11 +170,18 @@ impl Window {
         self.commands.push_back(Command {
             protocol,
             reply: None,
+            is_muted: false,
             reservation,
         });
         self.accesses.push_back(access);
         self.is_full = self.commands.len() >= COMMANDS_MAX;
         place
+    }
+
+    /// Discards the reply of a write that has not started.
+    pub(in crate::resp) fn mute(&mut self, place: Place) {
+        let index = self.index(place);
+        self.commands[index].is_muted = true;
     }
 
     /// Adds a command whose reply is already known. Returns the reply if no earlier command is in flight.
@@ -267,7 +276,8 @@ impl Window {
         if !matches!(reply, Reply::Deferred(_)) {
             self.accesses[index] = AccessSet::Empty;
         }
-        self.commands[index].reply = Some(reply);
+        let command = &mut self.commands[index];
+        command.reply = Some(if command.is_muted { NOTHING } else { reply });
     }
 
     /// Removes the first command and returns its reply. `None` if that command has not finished: later replies wait for

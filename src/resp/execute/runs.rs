@@ -185,7 +185,8 @@ impl Requests {
         // If the first keys have the same owners, the others probably have them too.
         let first_keys = (start..writes.len()).take(TRANSACTION_WRITES_MIN);
         let first_keys = first_keys.map(|it| writes.key(it));
-        let may_chain = guard.may_batch(self.arrived)
+        let may_chain = route.tracked.is_none()
+            && guard.may_batch(self.arrived)
             && (guard.default_options(self.arrived))
                 .is_ok_and(|options| guard.coordinator.writes.may_chain(first_keys, options));
         if !may_chain {

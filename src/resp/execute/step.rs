@@ -96,7 +96,8 @@ impl Step {
     /// The place of this step among the writes of a pipeline.
     #[inline]
     pub(in crate::resp) fn order(&self, guard: &RequestGuard) -> Order {
-        let is_write = match (guard.limits.isolation, self.unwrapped()) {
+        let command = self.unwrapped();
+        let is_write = match (guard.limits.isolation, command) {
             (Isolation::PerKey, _) | (_, Self::Answer(_)) => false,
             (Isolation::Strict, _) => return Order::Always,
             (_, Self::Transaction(_) | Self::Delete(_)) => true,
@@ -105,7 +106,7 @@ impl Step {
             // All other writes wait for each command on a key anyway.
             _ => false,
         };
-        match self {
+        match command {
             _ if !is_write => Order::Free,
             Self::Plain(_, Command::Set { value, .. }, _) if guard.is_small(value) => {
                 Order::Run(RunKind::Set)
@@ -126,6 +127,31 @@ impl Step {
                 Self::Muted(muted) => muted,
                 _ => return step,
             };
+        }
+    }
+
+    /// Like [`Self::unwrapped`], by value.
+    #[inline]
+    pub(in crate::resp) fn into_unwrapped(mut self) -> Self {
+        loop {
+            self = match self {
+                Self::Tracked(tracked) => tracked.0,
+                Self::Muted(muted) => *muted,
+                command => return command,
+            };
+        }
+    }
+
+    /// The tracking of the command, if its client has CLIENT TRACKING on.
+    #[inline]
+    pub(in crate::resp) fn tracked(&self) -> Option<&Tracked> {
+        let unmuted = match self {
+            Self::Muted(step) => step,
+            step => step,
+        };
+        match unmuted {
+            Self::Tracked(tracked) => Some(&tracked.1),
+            _ => None,
         }
     }
 

@@ -233,3 +233,28 @@ async fn each_write_of_a_run_has_its_own_reply() {
         connection.expect(sent, expected).await;
     }
 }
+
+#[tokio::test]
+async fn writes_without_replies_or_with_tracking_share_runs() {
+    let cluster = Cluster::start(3, Options::default()).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let each = |command: &str| {
+        String::from_iter((0..100).map(|it| command.replace('#', &it.to_string()) + "\r\n"))
+    };
+    for (round, setting) in (1..).zip(["CLIENT TRACKING OFF", "CLIENT TRACKING ON"]) {
+        let sent = [
+            format!("{setting}\r\nCLIENT REPLY OFF\r\n"),
+            each("SET run:# 0"),
+            each("INCR run:#"),
+            "CLIENT REPLY ON\r\n".to_owned(),
+            each("CLIENT REPLY SKIP\r\nINCR skipped:#\r\nINCR run:#"),
+            each("INCRBY skipped:# 0"),
+        ];
+        let replies = [
+            "+OK\r\n+OK\r\n".to_owned(),
+            each(":2"),
+            each(&format!(":{round}")),
+        ];
+        connection.expect(sent.concat(), replies.concat()).await;
+    }
+}

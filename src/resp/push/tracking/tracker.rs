@@ -147,6 +147,12 @@ pub(in crate::resp) struct Tracked {
     watches_keys: bool,
 }
 
+impl PartialEq for Tracked {
+    fn eq(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.tracker, &other.tracker) && self.watches_keys == other.watches_keys
+    }
+}
+
 /// A request in flight.
 pub(in crate::resp) struct TrackedRequest<'a> {
     tracked: &'a Tracked,

@@ -21,7 +21,7 @@ impl GroupAttempt<'_> {
             return;
         };
         let first = self.group.first().items.first();
-        // Only MSET has such items, and it overwrites all its keys.
+        // Only MSET and a run of SETs have such items, and they overwrite all their keys.
         let command = match first {
             Some(Item::Plain(_, set @ Command::Set { .. }, _)) => set,
             _ => &Command::Get,
