@@ -22,7 +22,7 @@ use bytes::Bytes;
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
-pub use self::pipelines::{Overdraft, ReplyRoom};
+pub use self::pipelines::{Overdraft, ReplyRoom, WholeReply};
 use crate::{
     clock::Clock,
     overload::{Overloaded, SHED_PUSHBACK_MAX},
@@ -67,6 +67,8 @@ pub struct Transit {
     room: ByteSemaphore,
     /// The part of the budget that requests may use.
     messages: Arc<Semaphore>,
+    /// A second budget of the same size, for large replies that must be complete before they are sent.
+    whole_replies: Arc<Semaphore>,
     /// Received bytes of messages that wait for a reservation.
     queue: ByteSemaphore,
     /// The part of the budget that one connection may use. `None` if this is not the budget of a connection.
@@ -132,6 +134,7 @@ impl Transit {
         Self {
             room: ByteSemaphore::new(size_factor * TRANSIT_BYTES_MAX, &metrics.transit_bytes),
             messages: Arc::new(Semaphore::new(size_factor * MESSAGE_BYTES_MAX / PART_BYTES)),
+            whole_replies: Arc::new(Semaphore::new(size_factor * TRANSIT_BYTES_MAX / PART_BYTES)),
             queue: ByteSemaphore::new(waiting_bytes_max, &metrics.transit_waiting_bytes),
             connection: None,
             waiting: Arc::default(),

@@ -5,9 +5,10 @@
 
 use bytes::Bytes;
 use prometheus_client::metrics::gauge::Gauge;
+use tokio::sync::OwnedSemaphorePermit;
 
-use super::{PART_BYTES, Reservation, Transit};
-use crate::overload::Overloaded;
+use super::{MESSAGE_WAIT, PART_BYTES, Reservation, Transit, Waiter, parts};
+use crate::overload::{Overloaded, scratch};
 
 /// One reply takes at most this much room, so that a slow reader leaves room for other clients. The rest is an overdraft.
 const REPLY_BYTES_MAX: usize = 2 << 20;
@@ -41,12 +42,32 @@ pub struct ReplyRoom {
     _overdraft: Option<Overdraft>,
 }
 
-struct CountedBytes {
-    bytes: Bytes,
-    _room: ReplyRoom,
+/// The turn of a large reply that must be complete before it is sent. Its memory causes no evictions.
+#[must_use = "the turn ends at once"]
+pub struct WholeReply {
+    _permits: OwnedSemaphorePermit,
+    memory: scratch::Reservation,
 }
 
-impl AsRef<[u8]> for CountedBytes {
+impl WholeReply {
+    /// Notes how many bytes the reply has so far.
+    pub fn grow_to(&mut self, bytes: usize) {
+        self.memory.raise_to(bytes);
+    }
+
+    /// The turn ends when the last clone of the result is dropped.
+    #[must_use]
+    pub fn attach_to(self, bytes: Bytes) -> Bytes {
+        Bytes::from_owner(CountedBytes { bytes, _room: self })
+    }
+}
+
+struct CountedBytes<R> {
+    bytes: Bytes,
+    _room: R,
+}
+
+impl<R> AsRef<[u8]> for CountedBytes<R> {
     fn as_ref(&self) -> &[u8] {
         &self.bytes
     }
@@ -80,6 +101,28 @@ impl Transit {
         Ok(ReplyRoom {
             _reservation: self.reserve(bytes.min(REPLY_BYTES_MAX)).await?,
             ..overdraft
+        })
+    }
+
+    /// Waits until the next reply of a connection may be built in full. `bytes` is its expected size. A reply that exceeds the
+    /// budget takes all of it.
+    ///
+    /// # Errors
+    /// [`Overloaded::Transit`] after [`MESSAGE_WAIT`].
+    pub async fn admit_whole_reply(&self, bytes: usize) -> Result<WholeReply, Overloaded> {
+        let wanted = parts(bytes, self.bytes_max());
+        let permits = match self.whole_replies.clone().try_acquire_many_owned(wanted) {
+            Ok(permits) => permits,
+            Err(_) => {
+                self.waits.inc();
+                let _waiting = Waiter::new(&self.waiting);
+                self.acquire(&self.whole_replies, wanted, MESSAGE_WAIT)
+                    .await?
+            }
+        };
+        Ok(WholeReply {
+            _permits: permits,
+            memory: scratch::Reservation::default(),
         })
     }
 

@@ -24,6 +24,7 @@ use crate::{
     key::Database,
     resp::{
         commands::{
+            call::ReplyLimit,
             command::Keys,
             entry::{Caller, value_of},
         },
@@ -194,8 +195,8 @@ impl Requests {
     }
 
     /// Returns the values. If one request fails, returns only its error, because clients would take an error in the
-    /// array for a value. If the values have more than `server.limits.max_batch_bytes`, returns only a first part. The
-    /// connection then reads the remaining values while it sends this part.
+    /// array for a value. Beyond the limits of a transaction, may return only a first part. The connection then reads the
+    /// remaining values while it sends this part.
     async fn get_many(&self, database: Database, names: Vec<Bytes>, caller: Caller) -> Reply {
         let reply = self.get_unreserved(database, names, caller).await;
         self.reserved(reply).await.unwrap_or_else(|it| refused(&it))
@@ -231,8 +232,8 @@ impl Requests {
             Err(refusal) => return refused(&refusal),
         };
         if values.len() < count {
-            let names = names.into_iter().skip(values.len()).collect();
-            return Reply::Begun(Box::new((count, values, RestOfValues { database, names })));
+            let rest = self.get_rest(database, names, values, snapshot, caller);
+            return Box::pin(rest).await.unwrap_or_else(|it| refused(&it));
         }
         let corrected = match detail {
             Detail::WithTransactions => {
@@ -242,6 +243,58 @@ impl Requests {
             _ => None,
         };
         corrected.unwrap_or(Reply::Array(values))
+    }
+
+    /// Continues an MGET whose first `values` have more than `server.limits.max_batch_bytes`. Within the limits of a transaction,
+    /// its reply must be complete and checked before the client gets a part of it.
+    async fn get_rest(
+        &self,
+        database: Database,
+        names: Vec<Bytes>,
+        mut values: Vec<Reply>,
+        mut snapshot: Snapshot,
+        caller: Caller,
+    ) -> Result<Reply, ApiError> {
+        let (count, mut turn) = (names.len(), None);
+        if self.route.isolation() != Isolation::PerKey && self.fits_transaction(count) {
+            let mut bytes: usize = values.iter().map(Reply::value_bytes).sum();
+            self.route.sent_replies.await_earlier(self.place).await;
+            let expected = (bytes / values.len()).saturating_mul(count);
+            let turn = turn.insert(self.route.transit.admit_whole_reply(expected).await?);
+            let mut limit = ReplyLimit::of_transaction(caller);
+            values.iter().for_each(|it| limit.count(it));
+            while values.len() < count && !limit.is_exceeded() {
+                let (rest, detail) = (&names[values.len()..], Detail::WithTransactions);
+                for value in self
+                    .read_values(database, rest, detail, &mut snapshot)
+                    .await?
+                {
+                    limit.count(&value);
+                    bytes += value.value_bytes();
+                    values.push(value);
+                }
+                turn.grow_to(bytes);
+            }
+        }
+        let mut reply = if values.len() < count {
+            let names = names.into_iter().skip(values.len()).collect();
+            Reply::Begun(Box::new((count, values, RestOfValues { database, names })))
+        } else {
+            let corrected = self.correct(database, Keys::Get(names), snapshot, caller);
+            corrected.await.unwrap_or(Reply::Array(values))
+        };
+        let last = match &mut reply {
+            Reply::Begun(begun) => begun.1.iter_mut().rev().find_map(Reply::last_string),
+            whole => whole.last_string(),
+        };
+        if let Some((last, turn)) = last.zip(turn) {
+            *last = turn.attach_to(std::mem::take(last));
+        }
+        Ok(reply)
+    }
+
+    fn fits_transaction(&self, keys: usize) -> bool {
+        keys <= self.route.port.key_budget.keys_max()
     }
 
     /// Reads values until they have more than `server.limits.max_batch_bytes`. Returns these values, and the keys that

@@ -40,7 +40,10 @@ use std::sync::Arc;
 
 use futures_util::future::join_all;
 
-use self::path::{KeyGroups, TransactionPath};
+use self::{
+    path::{KeyGroups, TransactionPath},
+    retries::Reading,
+};
 use super::{
     absent_watches::State,
     errors::refused,
@@ -237,12 +240,9 @@ impl Requests {
 
     /// Executes a transaction. Its messages are published after its changes are stored.
     pub(in crate::resp) async fn transact(&self, mut transaction: ClientTransaction) -> Reply {
-        let _share = match transaction.is_large() {
-            true => match Box::pin(self.route.port.admit_large(&transaction)).await {
-                Ok(share) => Some(share),
-                Err(fault) => return fault.into(),
-            },
-            false => None,
+        let _share = match self.route.port.admit(&transaction).await {
+            Ok(share) => share,
+            Err(fault) => return fault.into(),
         };
         if transaction.needs_watch_check(&self.route.guard.coordinator) {
             let watched =
@@ -265,6 +265,14 @@ impl Requests {
         reply
     }
 
+    /// Executes a transaction that only reads, and whose keys have just changed between two reads without leases.
+    pub(super) async fn read_with_leases(&self, transaction: ClientTransaction) -> Reply {
+        match self.route.port.admit(&transaction).await {
+            Ok(_share) => self.transact_combined(transaction, Reading::Leased).await,
+            Err(fault) => fault.into(),
+        }
+    }
+
     async fn transact_on_keys(&self, transaction: ClientTransaction) -> Reply {
         if transaction.watched.is_empty() {
             self.transact_once(transaction).await
@@ -274,13 +282,17 @@ impl Requests {
     }
 
     async fn transact_once(&self, transaction: ClientTransaction) -> Reply {
-        let is_unleased = match self.route.path_of(&transaction, false, self.arrived) {
+        let reading = match self.route.path_of(&transaction, false, self.arrived) {
             TransactionPath::ByKey(groups) => {
                 return self.transact_by_key(&transaction, groups).await;
             }
-            TransactionPath::Unleased => true,
-            TransactionPath::SingleOwner | TransactionPath::Scheduled => false,
+            TransactionPath::Unleased => Reading::Unleased,
+            TransactionPath::SingleOwner | TransactionPath::Scheduled => Reading::Scheduled,
         };
+        self.transact_combined(transaction, reading).await
+    }
+
+    async fn transact_combined(&self, transaction: ClientTransaction, reading: Reading) -> Reply {
         // The transaction may run together with those of other connections, so it must not wait for this one.
         let combined = Self {
             place: ReplyPlace::Combined,
@@ -288,7 +300,7 @@ impl Requests {
         };
         self.route.counted(
             combined
-                .transact_on_several_keys(transaction, is_unleased)
+                .transact_on_several_keys(transaction, reading)
                 .await,
         )
     }

@@ -10,7 +10,7 @@ use crate::{
     resp::{
         commands::{command::Keys, entry::Caller},
         execute::{
-            errors::is_unavailable,
+            errors::refused,
             requests::Requests,
             transactions::{ClientTransaction, Item},
         },
@@ -91,7 +91,8 @@ impl Requests {
             || self.route.guard.clock.monotonic() >= self.arrived + UNCHECKED_TIME_MAX;
         let may_mix_writes =
             snapshot.may_mix_writes() && self.route.isolation() != Isolation::PerKey;
-        if !may_mix_transactions && !may_mix_writes {
+        if !may_mix_transactions && !may_mix_writes || !self.fits_transaction(snapshot.states.len())
+        {
             return None;
         }
         // If all other keys are unchanged, the moment is that of this key's read.
@@ -117,18 +118,21 @@ impl Requests {
         let (read, states): (Vec<Key>, Vec<_>) = read.unzip();
         let (transactions, mut is_unchanged) = (&self.route.guard.coordinator.transactions, true);
         for (keys, states) in (read.chunks(CONCURRENT_MAX)).zip(states.chunks(CONCURRENT_MAX)) {
-            let deadline = self.with_new_deadline().deadline(Op::Get).ok()?;
+            let deadline = match self.with_new_deadline().deadline(Op::Get) {
+                Ok(deadline) => deadline,
+                Err(refusal) => return Some(refused(&refusal)),
+            };
             is_unchanged = is_unchanged && transactions.are_unchanged(keys, states, deadline).await;
         }
         if is_unchanged {
             return None;
         }
         let transaction = ClientTransaction::of_items(items, caller);
-        match self.with_new_deadline().transact(transaction).await {
+        match self.with_new_deadline().read_with_leases(transaction).await {
             Reply::Array(replies) => Some(reply_of(&keys, replies)),
-            failed if is_unavailable(&failed) || Fault::Contended.is_in(&failed) => Some(failed),
             // The command exceeds the limits of a transaction, so it is answered in parts.
-            _ => None,
+            failed if Fault::is_size_of_transaction(&failed) => None,
+            failed => Some(failed),
         }
     }
 }

@@ -61,19 +61,22 @@ impl ClientTransaction {
         };
         self.items.iter().map(of_item).sum()
     }
-
-    /// Whether the transaction needs a [`Share`].
-    pub(super) fn is_large(&self) -> bool {
-        self.counted_keys() > SMALL_KEYS_MAX
-    }
 }
 
 impl Port {
-    /// Waits until earlier large transactions leave room for this one, at most for `server.limits.max_request_timeout`.
-    pub(super) async fn admit_large(
+    /// Waits for the share of a transaction, if it needs one.
+    pub(super) async fn admit(
         &self,
         transaction: &ClientTransaction,
-    ) -> Result<Share<'_>, Fault> {
+    ) -> Result<Option<Share<'_>>, Fault> {
+        match transaction.counted_keys() {
+            ..=SMALL_KEYS_MAX => Ok(None),
+            _ => Box::pin(self.admit_large(transaction)).await.map(Some),
+        }
+    }
+
+    /// Waits until earlier large transactions leave room for this one, at most for `server.limits.max_request_timeout`.
+    async fn admit_large(&self, transaction: &ClientTransaction) -> Result<Share<'_>, Fault> {
         let (budget, keys) = (&self.key_budget, transaction.counted_keys());
         if transaction.may_write() {
             budget.check(keys)?;

@@ -29,6 +29,8 @@ pub(super) struct Part {
     pub(super) forward: Option<TransactionId>,
     /// Whether the origin of a forward has local reads, and so must know which keys have changed.
     pub(super) wants_changed_keys: bool,
+    /// Whether its keys have changed during a read without leases. This node's copies would probably be outdated too.
+    pub(super) avoids_copies: bool,
 }
 
 impl Part {
@@ -101,6 +103,10 @@ impl Group {
     /// Whether it is one transaction of this node's clients. Only that may be a long run.
     pub(super) fn is_single(&self) -> bool {
         matches!(&self.parts[..], [only] if only.forward.is_none())
+    }
+
+    pub(super) fn avoids_copies(&self) -> bool {
+        self.parts.iter().any(|it| it.avoids_copies)
     }
 
     pub(super) fn may_write(&self) -> bool {

@@ -31,6 +31,18 @@ use crate::{
 /// The pause after the first attempt that has found a lease. It doubles this many times.
 const PAUSE_MIN: Duration = Duration::from_micros(500);
 const PAUSE_DOUBLINGS_MAX: u32 = 5;
+
+/// How the first attempt of a transaction reads its keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reading {
+    /// Without leases and outside the schedule. The transaction must only read.
+    Unleased,
+    /// From this node's copies if it has them all, and otherwise with leases.
+    Scheduled,
+    /// With leases, because the keys keep changing.
+    Leased,
+}
+
 pub(super) enum Ended {
     Committed(Vec<PartResults>),
     /// Nothing was stored, and the jobs return to the schedule.
@@ -39,12 +51,11 @@ pub(super) enum Ended {
 }
 
 impl Requests {
-    /// Executes a transaction that needs the values of several keys at once. With `is_unleased`, it first tries to read
-    /// them without leases.
+    /// Executes a transaction that needs the values of several keys at once.
     pub(super) async fn transact_on_several_keys(
         &self,
         transaction: ClientTransaction,
-        is_unleased: bool,
+        reading: Reading,
     ) -> Reply {
         let mut unknown_scripts = Vec::new();
         for (place, item) in transaction.items.iter().enumerate() {
@@ -61,9 +72,10 @@ impl Requests {
             }],
             forward: None,
             wants_changed_keys: false,
+            avoids_copies: reading != Reading::Scheduled,
         });
         let mut results = None;
-        if is_unleased {
+        if reading == Reading::Unleased {
             results = Box::pin(self.read_without_leases(&part)).await;
         }
         let Results {
@@ -122,7 +134,9 @@ impl Requests {
         group: Arc<Group>,
         mut reschedule: impl FnMut(&[u64]) -> bool,
     ) -> Ended {
-        let (guard, mut plan) = (&self.route.guard, Plan::new(true, true));
+        let (guard, may_use_copies) = (&self.route.guard, !group.avoids_copies());
+        let mut plan = Plan::new(true, may_use_copies);
+
         // The first attempt would compete with the updates that have begun before it.
         guard
             .coordinator
@@ -166,8 +180,10 @@ impl Requests {
             }
             attempts += 1;
             // Own copies are up to date when the transaction that has held them ends.
-            (plan.is_optimistic, plan.uses_copies) =
-                (false, (attempts, leased) == (1, 1) && !plan.is_long);
+            (plan.is_optimistic, plan.uses_copies) = (
+                false,
+                (attempts, leased) == (1, 1) && may_use_copies && !plan.is_long,
+            );
             if attempts > 1 || leased > 0 {
                 let pause = PAUSE_MIN * (1 << leased.saturating_sub(1).min(PAUSE_DOUBLINGS_MAX));
                 guard

@@ -98,6 +98,7 @@ impl Port {
             members,
             forward: Some(forward.id),
             wants_changed_keys,
+            avoids_copies: false,
         });
 
         let mut hashes = part.hashes();
