@@ -37,6 +37,7 @@ use self::{
     connection::{Connection, unread::UnreadBudget},
     execute::{
         blocking::Waiters,
+        queued_memory::QueueBudget,
         scripts::BusyScripts,
         transactions::{budget::KeyBudget, scheduler::Scheduler},
     },
@@ -71,6 +72,7 @@ pub struct Port {
     waiters: Waiters,
     transactions: Scheduler,
     key_budget: KeyBudget,
+    queue_budget: QueueBudget,
     monitoring: monitoring::Monitoring,
     /// `server.resp.script_timeout`, in milliseconds.
     script_timeout_millis: u32,
@@ -107,6 +109,7 @@ impl Port {
             waiters: Waiters::default(),
             transactions: Scheduler::default(),
             key_budget: KeyBudget::new(memory_bytes),
+            queue_budget: QueueBudget::new(memory_bytes),
             seed: AtomicU64::new(seed),
         });
         port.take_forwards();

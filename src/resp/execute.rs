@@ -11,7 +11,7 @@
 //! - `remote`: decodes commands that another node forwards.
 //! - `transactions`, `scripts`: commands that are executed together. `workspace`: the values that they use.
 //!   `pending_keys`: the keys that a script has created or deleted. `think_time`: how soon a client sends its next one.
-//!   `transaction_limits`: their limits.
+//!   `transaction_limits`: their limits. `queued_memory`: the limit of all queued commands.
 //! - `absent_watches`: watched keys that had no value.
 //! - `blocking`: BLPOP and its relatives.
 //! - `traced`: the span of a sampled command.
@@ -28,6 +28,7 @@ pub(super) mod multi_key;
 pub(super) mod node_commands;
 mod pending_keys;
 mod pipelines;
+pub(super) mod queued_memory;
 pub(super) mod remote;
 pub(in crate::resp) mod reply_order;
 mod reply_room;

@@ -16,12 +16,12 @@ use bytes::Bytes;
 
 use self::{
     copies::Writes,
-    queue::{Effect, Queue},
+    queue::{Effect, Queue, QueueMemory},
 };
 use crate::{
     clock::Monotonic,
     config::{Isolation, Reads},
-    frontend::{ApiError, transit::Overdraft},
+    frontend::ApiError,
     key::{Database, Key},
     resp::{
         Port,
@@ -86,7 +86,9 @@ pub(in crate::resp) struct Session {
     /// start before any further command from the client.
     pipeline: VecDeque<(Arguments, ParsedCommand)>,
     /// Counts the memory of `pipeline`.
-    pipeline_memory: Option<Overdraft>,
+    pipeline_memory: Option<QueueMemory>,
+    /// Counts the memory of a large transaction in progress. Until its reply is known, no further command is parsed.
+    transaction_memory: Option<QueueMemory>,
     /// Settings that commands need, such as the protocol and the script timeout. They are computed once for each batch
     /// of commands that are parsed together. `None` until a command of the batch needs them.
     caller: Option<Caller>,
@@ -144,6 +146,7 @@ impl Session {
             watched: BTreeMap::new(),
             pipeline: VecDeque::new(),
             pipeline_memory: None,
+            transaction_memory: None,
             caller: None,
             writes: Writes::default(),
             tracking: None,
@@ -554,7 +557,7 @@ impl Session {
             && (is_divided || !is_atomic && is_pipeline(&queue.commands))
         {
             let count = queue.commands.len();
-            (self.pipeline, self.pipeline_memory) = (queue.commands, queue.overdraft);
+            (self.pipeline, self.pipeline_memory) = (queue.commands, queue.memory);
             return Step::Answer(Reply::ArrayHeader(count));
         }
         if let Err(fault) = size {
@@ -580,6 +583,7 @@ impl Session {
             self.before = Some(before);
         }
         self.attempted = Some(attempted).filter(|it| !it.is_empty());
+        self.transaction_memory = queue.memory.filter(|it| it.share.is_large());
         Step::Transaction(Box::new(ClientTransaction {
             items,
             watched,
@@ -625,13 +629,16 @@ impl Session {
 
     /// Whether the next command cannot be parsed until the reply to a transaction is known.
     pub(in crate::resp) const fn is_undecided(&self) -> bool {
-        self.before.is_some() || self.attempted.is_some()
+        self.before.is_some() || self.attempted.is_some() || self.transaction_memory.is_some()
     }
 
     /// Ends a transaction with this reply, and returns the reply for the client. Restores the protocol and the database if
     /// the transaction was not executed.
     pub(in crate::resp) fn decide(&mut self, reply: Reply) -> Reply {
-        let is_executed = matches!(reply, Reply::Array(_));
+        let (is_executed, memory) = (
+            matches!(reply, Reply::Array(_)),
+            self.transaction_memory.take(),
+        );
         if let Some(before) = self.before.take().filter(|_| !is_executed) {
             (self.protocol, self.database) = before;
             self.client.set_protocol(self.protocol);
@@ -649,6 +656,7 @@ impl Session {
             (command, parsed)
         };
         self.pipeline = commands.into_iter().map(parse).collect();
+        self.pipeline_memory = memory;
         Reply::ArrayHeader(self.pipeline.len())
     }
 }

@@ -160,6 +160,69 @@ async fn readers_see_exactly_one_of_two_concurrently_reloaded_tables() {
 }
 
 #[tokio::test]
+async fn an_mget_of_several_megabytes_shows_one_moment() {
+    let (cluster, page) = (small_cluster(3).await, "p".repeat(40_000));
+    let mut writer = Connection::to(&cluster[0]).await;
+    (writer.expect(on_keys("MSET", 0..1, Some(&page)), "+OK\r\n")).await;
+    let set_ends = async |writer: &mut Connection, round: usize| {
+        let command = format!("MSET first {round} last {round}");
+        assert_eq!(writer.line(&command).await, "+OK");
+    };
+    set_ends(&mut writer, 0).await;
+    let writes = async {
+        for round in 1..=5 * ROUNDS {
+            set_ends(&mut writer, round).await;
+        }
+    };
+    let mut reader = Connection::to(&cluster[1]).await;
+    let command = format!("MGET first {}last\r\n", "k0 ".repeat(200));
+    let pages = format!("$40000\r\n{page}\r\n").repeat(200);
+    read_during(writes, async || {
+        reader.expect(&command, "*202\r\n").await;
+        let first = [reader.next_line().await, reader.next_line().await];
+        reader.expect("", &pages).await;
+        assert_eq!(first, [reader.next_line().await, reader.next_line().await]);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn the_queued_commands_of_all_connections_have_a_limit() {
+    // With 512 bytes for each command, this exceeds an eighth of the node's memory.
+    const COMMANDS: usize = 9000;
+    let cluster = small_cluster(1).await;
+    let queue = async |connection: &mut Connection, count: usize| {
+        let (command, mut errors) = (format!("SET key {}\r\n", "v".repeat(3500)), Vec::new());
+        assert_eq!(connection.line("MULTI").await, "+OK");
+        for _ in 0..count / 100 {
+            connection.expect(command.repeat(100), "").await;
+            for _ in 0..100 {
+                errors.extend(Some(connection.next_line().await).filter(|it| it != "+QUEUED"));
+            }
+        }
+        errors
+    };
+    let mut loader = Connection::to(&cluster[0]).await;
+    let mut other = Connection::to(&cluster[0]).await;
+    assert!(queue(&mut loader, COMMANDS).await.is_empty());
+
+    let errors = queue(&mut other, 1000).await;
+    assert!(
+        matches!(&errors[..], [only] if only.starts_with("-MASTERDOWN") && only.contains("limit is 33554432")),
+        "{errors:?}"
+    );
+    assert!(other.line("EXEC").await.starts_with("-EXECABORT"));
+    assert_eq!(other.line("EXISTS key").await, ":0");
+
+    let executed = |count: usize| format!("*{count}\r\n{}", "+OK\r\n".repeat(count));
+    assert!(queue(&mut other, 100).await.is_empty());
+    other.expect("EXEC\r\n", executed(100)).await;
+    loader.expect("EXEC\r\n", executed(COMMANDS)).await;
+    assert!(queue(&mut other, 1000).await.is_empty());
+    other.expect("EXEC\r\n", executed(1000)).await;
+}
+
+#[tokio::test]
 async fn a_flush_succeeds_while_all_nodes_update_keys() {
     let cluster = small_cluster(3).await;
     let has_ended = AtomicBool::new(false);

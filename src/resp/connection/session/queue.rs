@@ -8,7 +8,10 @@ use crate::{
     resp::{
         Port,
         commands::command::{ParsedCommand, SessionCommand},
-        execute::transaction_limits::{COMMAND_BYTES, PARTS_MAX, TRANSACTION_BYTES_MAX},
+        execute::{
+            queued_memory::QueueShare,
+            transaction_limits::{COMMAND_BYTES, PARTS_MAX, TRANSACTION_BYTES_MAX},
+        },
         wire::{fault::Fault, parser::Arguments},
     },
 };
@@ -48,6 +51,12 @@ impl Effect {
     }
 }
 
+/// Counts the memory of a queue until this is dropped.
+pub(super) struct QueueMemory {
+    pub(super) share: QueueShare,
+    _overdraft: Overdraft,
+}
+
 #[derive(Default)]
 pub(super) struct Queue {
     /// Empty if EXEC will execute none.
@@ -56,8 +65,8 @@ pub(super) struct Queue {
     /// The keys of all commands, and at least one for each command.
     pub(super) keys: usize,
     pub(super) effect: Effect,
-    /// Counts the memory of a large queue.
-    pub(super) overdraft: Option<Overdraft>,
+    /// `None` up to `UNCOUNTED_BYTES_MAX`.
+    pub(super) memory: Option<QueueMemory>,
     /// One of the commands is invalid.
     pub(super) is_aborted: bool,
     /// The commands have too many keys, even for an execution in parts.
@@ -68,7 +77,7 @@ impl Queue {
     /// Adds a command. Beyond the limit of keys, only counts it, so that EXEC can report the total.
     ///
     /// # Errors
-    /// If the commands have too many bytes. The transaction is then aborted.
+    /// If the commands have too many bytes, alone or with those of other connections. The transaction is then aborted.
     pub(super) fn push(
         &mut self,
         command: &Arguments,
@@ -78,7 +87,7 @@ impl Queue {
         let bytes = self.bytes + command.size();
         if bytes > TRANSACTION_BYTES_MAX {
             self.is_aborted = true;
-            (self.commands, self.overdraft) = Default::default();
+            (self.commands, self.memory) = Default::default();
             return Err(Fault::Described(format!(
                 "ERR the commands of a transaction have more than {TRANSACTION_BYTES_MAX} bytes together: they have {bytes}"
             )));
@@ -96,13 +105,21 @@ impl Queue {
             self.is_too_large |= !is_divisible || self.commands.len() >= PARTS_MAX * keys_max;
         }
         if self.is_aborted || self.is_too_large {
-            (self.commands, self.overdraft) = Default::default();
+            (self.commands, self.memory) = Default::default();
             return Ok(());
         }
         self.commands.push_back((command.clone(), parsed));
         let memory = bytes + self.commands.len() * COMMAND_BYTES;
-        self.overdraft =
-            (memory > UNCOUNTED_BYTES_MAX).then(|| port.guard.transit.count_request(memory));
+        if memory > UNCOUNTED_BYTES_MAX {
+            self.memory = None;
+            let share = port.queue_budget.take(memory).inspect_err(|_| {
+                (self.commands, self.is_aborted) = (VecDeque::new(), true);
+            })?;
+            self.memory = Some(QueueMemory {
+                share,
+                _overdraft: port.guard.transit.count_request(memory),
+            });
+        }
         Ok(())
     }
 }
