@@ -26,7 +26,7 @@ use crate::{
         execute::transaction_limits::VALUE_BYTES_MAX,
         wire::{fault::Fault, reply::Reply},
     },
-    store::Value,
+    store::{Class, Value},
     update::NewValue,
 };
 
@@ -36,6 +36,11 @@ pub(super) const UNDECLARED_BYTES: usize = 512;
 const SEED_STEP: u64 = 0xd134_2543_de82_ef95;
 /// With up to this many keys, the workspace finds a key without an index.
 const UNINDEXED_KEYS_MAX: usize = 16;
+
+/// Stands for a value that was not read. That value may be a lock, which a conditional write must keep.
+const fn placeholder() -> Value {
+    Value::EMPTY.with_class(Class::Lock)
+}
 
 /// A key, and what is known of it.
 #[derive(Debug)]
@@ -271,7 +276,7 @@ impl Workspace {
         state.expires_at = hit.as_ref().and_then(Hit::expires_at);
         state.value = hit
             .map(|hit| hit.value)
-            .or(is_placeholder.then_some(Value::EMPTY));
+            .or_else(|| is_placeholder.then(placeholder));
         state.known = Some(if is_placeholder {
             Need::Presence
         } else {
@@ -371,6 +376,18 @@ impl Workspace {
         !self.entries[place].is_changed()
             && watched.holds(state.observed.version, state.observed.has_value)
             && !watched.is_in_doubt(state.observed.mark_millis, self.context.now_millis)
+    }
+
+    /// The class that a change of a watched key will get. Call this before the commands of its transaction.
+    pub(in crate::resp) fn watched_class(&mut self, key: &Key) -> Class {
+        let place = self.declare(key);
+        self.entries[place].conditional_class()
+    }
+
+    /// Gives a watched key this class if the transaction has changed it, because that is a conditional write.
+    pub(in crate::resp) fn protect_watched(&mut self, key: &Key, class: Class) {
+        let place = self.declare(key);
+        self.entries[place].protect_changes_after(0, class);
     }
 
     /// Prepares a key for a command.
@@ -552,8 +569,10 @@ impl Workspace {
             .map(|(state, entry)| {
                 let is_changed = entry.is_changed() || may_write && state.needs_tombstone(&entry);
                 let change = is_changed.then(|| {
+                    let is_rewrite = !entry.is_changed();
                     let NewValue { value, expires_at } = entry.into_stored();
                     KeyChange {
+                        is_rewrite,
                         keeps_expiry: expires_at.is_some()
                             && expires_at == state.expires_at
                             && state.dependency == Dependency::Version,

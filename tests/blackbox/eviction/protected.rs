@@ -69,6 +69,41 @@ async fn pages_evict_only_strings_that_were_set_without_a_condition() {
 }
 
 #[tokio::test]
+async fn writes_whose_condition_is_in_watch_or_in_a_script_are_protected() {
+    let redlock = "if redis.call('EXISTS', unpack(KEYS)) == 0 then \
+        for _, key in ipairs(KEYS) do redis.call('SET', key, 'token', 'EX', 9000) end end return 1";
+    let take_job = "return redis.call('SET', KEYS[2], redis.call('RPOP', KEYS[1]), 'EX', 9000)";
+    let cluster = start(3, Options::default().setting("server.cache.capacity", 100)).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let scripts = format!(
+        "EVAL \"{redlock}\" 1 a\r\nEVAL \"{redlock}\" 2 b c\r\nRPUSH jobs 1\r\nEVAL \"{take_job}\" 2 jobs d\r\n"
+    );
+    (connection.expect(scripts, ":1\r\n:1\r\n:1\r\n+OK\r\n")).await;
+    let one_key = "WATCH e\r\nMULTI\r\nSET e 1\r\nEXEC\r\n";
+    (connection.expect(one_key, "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n")).await;
+    let two_keys = "WATCH f\r\nMULTI\r\nMSET f 1 unwatched 1\r\nEXEC\r\n";
+    (connection.expect(two_keys, "+OK\r\n+OK\r\n+QUEUED\r\n*1\r\n+OK\r\n")).await;
+    set_pages(&mut connection, 0..1000).await;
+    assert_eq!(connection.line("EXISTS a b c d e f").await, ":6");
+    assert_eq!(connection.line("EXISTS unwatched").await, ":0");
+}
+
+#[tokio::test]
+async fn a_lock_that_a_transaction_renews_outlasts_cached_hashes() {
+    let cluster = start(3, Options::default().setting("server.cache.capacity", 100)).await;
+    let mut connection = Connection::to(&cluster[0]).await;
+    let renewal =
+        "SET lock a NX EX 9000\r\nMULTI\r\nSET lock a XX EX 9000\r\nSET other v\r\nEXEC\r\n";
+    let replies = "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n+OK\r\n";
+    connection.expect(renewal, replies).await;
+    for first in (0..1000).step_by(50) {
+        let hashes = String::from_iter((first..first + 50).map(|it| format!("HSET h{it} f v\r\n")));
+        connection.expect(hashes, ":1\r\n".repeat(50)).await;
+    }
+    assert_eq!(connection.line("EXISTS lock").await, ":1");
+}
+
+#[tokio::test]
 async fn copies_of_protected_entries_are_protected() {
     let options = Options::default().setting("server.cache.capacity", 100);
     let mut cluster = start(3, options).await;
@@ -100,6 +135,9 @@ async fn commands_without_denyoom_use_a_bounded_reserve() {
             .wait_until_nothing_is_owed(&Vec::from_iter(0..nodes))
             .await;
         assert_eq!(connection.line("RENAME page0 renamed").await, "+OK");
+        let flush = "SELECT 1\r\nMULTI\r\nFLUSHDB\r\nDEL a\r\nEXEC\r\nSELECT 0\r\n";
+        let replies = "+OK\r\n+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n+OK\r\n:0\r\n+OK\r\n";
+        connection.expect(flush, replies).await;
         let mut stored = 0;
         for number in 0..20 {
             let command = format!("EVAL \"{script}\" 2 absent new{number}");

@@ -77,6 +77,20 @@ async fn only_changes_abort_a_transaction() {
     }
 }
 
+#[tokio::test]
+async fn a_transaction_that_deletes_an_evicted_key_aborts_no_other() {
+    let options = Options::default().setting("server.cache.capacity", 10);
+    let cluster = Cluster::start(3, options).await;
+    cluster.wait_until_safe().await;
+    let mut other = Connection::to(&cluster[1]).await;
+    for number in 0..100 {
+        (other.expect(format!("SET page{number} v\r\n"), "+OK\r\n")).await;
+    }
+    let watcher = watching(&cluster, "page0").await;
+    other.expect("DEL page0 page99\r\n", ":1\r\n").await;
+    assert!(commits(watcher, "SET result 1").await);
+}
+
 /// Whether a transaction with this command is executed.
 async fn commits(mut watcher: Connection, command: &str) -> bool {
     watcher

@@ -17,7 +17,7 @@ use super::{
 use crate::{
     collections::Collection,
     key::Database,
-    store::{Class, Value},
+    store::Value,
     tree::Tree,
     update::{Effect, Function, Input},
     version::{DRIFT_MAX_MILLIS, Stamp, Version},
@@ -42,8 +42,8 @@ pub struct Call {
     pub is_write: bool,
     /// Whether the changes of the command may use the reserve of a full store.
     pub(super) allows_oom: bool,
-    /// Whether a value that the command creates has the class of a lock.
-    pub(super) creates_lock: bool,
+    /// Whether the command counts as a conditional write, because of the script that calls it.
+    pub(super) is_conditional: bool,
     /// Whether the command only reads one element, or a property of the value.
     pub reads_one: bool,
     /// Whether the command uses only [`Entry::add_to`], and so needs no copy of the value to undo a failure.
@@ -173,7 +173,7 @@ impl Call {
         Self {
             is_write: false,
             allows_oom: false,
-            creates_lock: false,
+            is_conditional: false,
             reads_one: false,
             only_adds: false,
             parsed: Arc::new(ParsedCall {
@@ -230,23 +230,23 @@ impl Call {
 
     #[inline]
     fn execute(&self, entries: &mut Entries<'_>) -> Reply {
-        if self.allows_oom || self.creates_lock {
+        if self.allows_oom || self.is_conditional {
             return self.execute_with_retention(entries);
         }
         self.run(entries)
     }
 
-    /// Executes the command, and applies `allows_oom` and `creates_lock` to its changes.
+    /// Executes the command, and applies `allows_oom` and `is_conditional` to its changes.
     fn execute_with_retention(&self, entries: &mut Entries<'_>) -> Reply {
-        let before = entries.iter().map(|it| (it.exists(), it.denied_changes()));
-        let before: SmallVec<[_; 2]> = before.collect();
+        let state = |it: &Entry| (it.changes(), it.denied_changes(), it.conditional_class());
+        let before: SmallVec<[_; 2]> = entries.iter().map(state).collect();
         let reply = self.run(entries);
-        for (key, (existed, denied_changes)) in before.into_iter().enumerate() {
+        for (key, (changes, denied_changes, class)) in before.into_iter().enumerate() {
             if self.allows_oom {
                 entries[key].allow_changes_after(denied_changes);
             }
-            if self.creates_lock && !existed {
-                entries[key].set_class(Class::Lock);
+            if self.is_conditional {
+                entries[key].protect_changes_after(changes, class);
             }
         }
         reply
@@ -623,7 +623,12 @@ impl Function for KeyFunction {
         };
         let mut entry = Entry::of_input(input, self.caller);
         let reply = if self.watched.as_deref().is_none_or(is_unchanged) {
-            self.execute(&mut entry)
+            let class = self.watched.is_some().then(|| entry.conditional_class());
+            let reply = self.execute(&mut entry);
+            if let Some(class) = class {
+                entry.protect_changes_after(0, class);
+            }
+            reply
         } else {
             Reply::NullArray
         };

@@ -221,6 +221,22 @@ impl Entry {
         self.allowed_changes = self.changes.saturating_sub(denied);
     }
 
+    /// The class of the value that a conditional write would store now.
+    pub fn conditional_class(&self) -> Class {
+        self.raw().map_or(Class::Lock, |it| it.class().renewed())
+    }
+
+    /// Gives an ordinary string or hash this class, if it has changed since [`Self::changes`] returned `changes`. Call this
+    /// if the condition of a write was outside its command: in WATCH, or in an earlier command of a script.
+    pub fn protect_changes_after(&mut self, changes: u32, class: Class) {
+        let is_unclassed = |value: &Value| {
+            value.class() == Class::Ordinary && matches!(kind_of(value), None | Some(Kind::Hash))
+        };
+        if self.changes > changes && self.raw().is_some_and(is_unclassed) {
+            self.set_class(class);
+        }
+    }
+
     /// The class of the value. It is ordinary if there is none.
     pub(crate) fn class(&self) -> Class {
         self.raw().map(Value::class).unwrap_or_default()
@@ -502,6 +518,13 @@ impl Entry {
             expires_at: None,
         }));
         self.set_life(life);
+    }
+
+    /// As [`Entry::set_value`], for a record that the node adds to a transaction. It may use the reserve of a full store, so that
+    /// only the client's commands decide whether the transaction is rejected.
+    pub fn set_internal_value(&mut self, value: Value, life: Life) {
+        self.set_value(value, life);
+        self.allow_changes_after(0);
     }
 
     /// As [`Entry::set_value`], for a value of any type.

@@ -3,6 +3,9 @@
 //! If a store can evict nothing, it rejects writes that need more room. Commands that lack the flag `denyoom` in Redis are
 //! exempt, and take their room from the store's reserve.
 
+use bytes::Bytes;
+use smallvec::SmallVec;
+
 use super::call::Call;
 use crate::wire::parser::Arguments;
 
@@ -77,10 +80,21 @@ pub(super) fn is_denied_subcommand(command: &Arguments) -> bool {
     is(0, b"xgroup") && (is(1, b"create") || is(1, b"createconsumer"))
 }
 
+/// The commands with which a script takes a job from a queue.
+const POPS: &[&str] = &["lmove", "lpop", "rpop", "rpoplpush", "zpopmax", "zpopmin"];
+/// The writes without a condition with which scripts take or renew locks, or store counters.
+const OVERWRITES: &[&str] = &["set", "setex", "psetex", "getset", "mset", "hset"];
+/// If a script has read more keys, all its later writes count as conditional.
+const READ_KEYS_MAX: usize = 16;
+
 /// Adapts the writes of one run of a script.
 pub struct ScriptWrites {
     /// Whether all writes may use the reserve. As in Redis, the first write decides. `None` before it.
     allows_oom: Option<bool>,
+    /// The names of the keys that the script has read. A later write of such a key is conditional, as in Redlock.
+    read_keys: SmallVec<[Bytes; 2]>,
+    /// Whether all further writes are conditional. After a pop they are, because BullMQ then locks the job with a plain SET.
+    is_conditional: bool,
 }
 
 impl ScriptWrites {
@@ -88,15 +102,31 @@ impl ScriptWrites {
     pub fn new(allows_oom: bool) -> Self {
         Self {
             allows_oom: allows_oom.then_some(true),
+            read_keys: SmallVec::new(),
+            is_conditional: false,
         }
     }
 
     /// Call this before the script executes a command.
     pub fn adapt(&mut self, call: &mut Call) {
-        if call.is_write {
-            call.allows_oom |= *self.allows_oom.get_or_insert(call.allows_oom);
-            // Reentrant locks, such as those of Redisson, count the acquisitions of their holder in a hash.
-            call.creates_lock = call.is_any_of(&["hincrby", "hsetnx"]);
+        if !call.is_write {
+            return self.note_reads(call.keys());
+        }
+        call.allows_oom |= *self.allows_oom.get_or_insert(call.allows_oom);
+        let has_condition =
+            self.is_conditional || call.keys().iter().any(|it| self.read_keys.contains(it));
+        // Reentrant locks, such as those of Redisson, count the acquisitions of their holder in a hash.
+        call.is_conditional =
+            has_condition && call.is_any_of(OVERWRITES) || call.is_any_of(&["hincrby", "hsetnx"]);
+        self.is_conditional |= call.is_any_of(POPS);
+    }
+
+    fn note_reads(&mut self, names: &[Bytes]) {
+        for name in names {
+            if !self.is_conditional && !self.read_keys.contains(name) {
+                self.is_conditional = self.read_keys.len() == READ_KEYS_MAX;
+                self.read_keys.push(name.clone());
+            }
         }
     }
 }
@@ -140,6 +170,14 @@ mod tests {
                 Class::Lock,
             ),
             ("setnx k v", "get k; set k v px 9", Class::Lock),
+            ("setnx k v", "get k; set k w px 9", Class::Lock),
+            ("", "exists k; set k v px 9", Class::Lock),
+            ("", "hget k mode; hset k mode write", Class::Lock),
+            ("", "rpop jobs; set k v px 9", Class::Lock),
+            ("", "exists other; set k v px 9", Class::Ordinary),
+            ("set k 9", "get k; setex k 9 8", Class::Protected),
+            ("setnx k 1", "getset k 2", Class::Lock),
+            ("incr k", "set k 0 get", Class::Protected),
             ("setnx k v", "set k w", Class::Ordinary),
             ("incr k", "mset k w", Class::Ordinary),
             ("incr k", "setex k 9 w", Class::Ordinary),

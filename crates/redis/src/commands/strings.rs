@@ -52,7 +52,7 @@ pub(crate) const GROUPS: &[Group] = &[
                 let value = command.bytes(2);
                 on_key(command, move |entry| {
                     let previous = get(entry)?;
-                    When::Always.store(entry, &value)?;
+                    set::swap(entry, &value)?;
                     entry.set_life(Life::Forever);
                     Ok(previous)
                 })

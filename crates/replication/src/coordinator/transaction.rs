@@ -164,6 +164,8 @@ pub struct KeyChange {
     pub content: Option<Content>,
     /// Whether the stored expiry stays. That of `content` is then only an approximation of it.
     pub keeps_expiry: bool,
+    /// Whether only the version changes, so that the commit aborts no other client's WATCH.
+    pub is_rewrite: bool,
 }
 
 impl KeyChange {

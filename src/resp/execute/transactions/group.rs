@@ -178,7 +178,7 @@ impl Group {
                 state
                     .workspace
                     .entry(&id.decision_key(), Need::Value)
-                    .set_value(record.encode(), Life::Kept);
+                    .set_internal_value(record.encode(), Life::Kept);
             }
         }
         (check_limits(&state).map(|()| all), state)

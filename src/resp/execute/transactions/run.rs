@@ -125,6 +125,8 @@ pub(in crate::resp::execute) fn run(
     }) {
         return (Ok(Results::of(Reply::NullArray)), state);
     }
+    let watched = transaction.watched.iter();
+    let classes = Vec::from_iter(watched.map(|it| state.workspace.watched_class(&it.key)));
     let mut replies = Vec::with_capacity(transaction.items.len());
     for (place, item) in transaction.items.iter().enumerate() {
         if limit.is_exceeded() {
@@ -152,6 +154,9 @@ pub(in crate::resp::execute) fn run(
         };
         limit.count(&reply);
         replies.push(reply);
+    }
+    for (watched, class) in transaction.watched.iter().zip(classes) {
+        state.workspace.protect_watched(&watched.key, class);
     }
     let reply = match transaction.is_exec {
         true if limit.is_exceeded() => return (Err(limit.fault()), state),

@@ -30,9 +30,10 @@ pub(super) enum When {
 impl When {
     /// Stores the string of a command whose condition is met. The expiry stays the same.
     pub(super) fn store(self, entry: &mut Entry, value: &Bytes) -> Result<(), Fault> {
-        // A script can renew a lock by reading its token, and setting it again.
-        let is_renewal =
-            entry.class() == Class::Lock && entry.raw().and_then(Value::flat) == Some(value);
+        // Only the holder of a lock knows its token. An empty value can be the placeholder of a transaction.
+        let is_renewal = entry.class() == Class::Lock
+            && !value.is_empty()
+            && entry.raw().and_then(Value::flat) == Some(value);
         let class = match self {
             Self::Always if !is_renewal => Class::Ordinary,
             Self::Absent => Class::Lock,
@@ -42,6 +43,15 @@ impl When {
         entry.set_class(class);
         Ok(())
     }
+}
+
+/// Stores the string of a command that returns the previous one. A counter that is reset in this way keeps its class, and so does
+/// a lock that is taken over.
+pub(super) fn swap(entry: &mut Entry, value: &Bytes) -> Result<(), Fault> {
+    let class = entry.class();
+    entry.put_string(value.clone())?;
+    entry.set_class(class);
+    Ok(())
 }
 
 /// The options of `SET key value [NX | XX | IFEQ value] [GET] [EX | PX | EXAT | PXAT time | KEEPTTL]`, in any order.
@@ -136,7 +146,10 @@ pub(super) fn set(command: &Arguments) -> ParseResult {
         if !is_met {
             return Ok(previous.unwrap_or(Reply::Null));
         }
-        options.when.store(entry, &value)?;
+        match options.when {
+            When::Always if options.returns_previous => swap(entry, &value)?,
+            when => when.store(entry, &value)?,
+        }
         entry.set_life(options.life);
         Ok(previous.unwrap_or(OK))
     })

@@ -367,6 +367,7 @@ impl DistributedTransaction<'_> {
         let change = changed.change.get_or_insert_with(|| KeyChange {
             content: old_content.clone(),
             keeps_expiry: false,
+            is_rewrite: true,
         });
         change.adopt_expiry(
             old.and_then(|it| it.expires_at)

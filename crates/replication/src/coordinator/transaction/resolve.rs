@@ -76,7 +76,13 @@ impl DistributedTransaction<'_> {
         let mut accepts = Vec::with_capacity(changed.len());
         for it in changed {
             let before = it.intent.and_then(|(_, before)| before);
+            let is_rewrite = it.change.as_ref().is_some_and(|it| it.is_rewrite);
+            let mark_millis = it.observed.mark_millis;
             accepts.extend(self.resolving_accept(it).inspect(|accept| {
+                if is_rewrite {
+                    let (key, after) = (accept.key.hash(), accept.record.version);
+                    (self.coordinator.context.rewrites).record(key, after, before, mark_millis);
+                }
                 self.rewritten.push(Rewritten {
                     key: accept.key.clone(),
                     before,

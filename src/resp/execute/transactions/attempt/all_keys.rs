@@ -45,7 +45,7 @@ impl GroupAttempt<'_> {
     pub(super) fn change_flush_markers(&self, workspace: &mut Workspace) {
         for database in self.group.first().flushed_databases() {
             let marker = workspace.entry(&flush_marker(database), Need::Value);
-            marker.set_value(Value::EMPTY, Life::For(MARKER_LIFE.as_millis() as i64));
+            marker.set_internal_value(Value::EMPTY, Life::For(MARKER_LIFE.as_millis() as i64));
         }
     }
 
