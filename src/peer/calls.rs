@@ -1,8 +1,9 @@
 //! The calls of the peer service that have one request and one response.
 
-use std::time::Duration;
+use std::{collections::HashSet, time::Duration};
 
 use bytes::Bytes;
+use futures_util::future::join_all;
 use shard_cache_membership::{identity::BootId, inquiry, replay::Introduction};
 use shard_cache_proto::peer;
 use tonic::Status;
@@ -11,7 +12,7 @@ use super::PeerParts;
 use crate::{
     clock_skew::Sample,
     fetch,
-    key::Slot,
+    key::{Key, Slot},
     protocol,
     store::{Inventory, SlotSet, ValuesDigest},
     survey::SurveyKind,
@@ -23,6 +24,11 @@ use crate::{
 /// Most bytes of keys and values in one page of a slot copy. A page is the response to one request for the records of
 /// slots.
 const PAGE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 4;
+
+/// How many keys of a delivery are settled concurrently.
+const SETTLED_KEYS_MAX: usize = 128;
+/// After this time, a delivery refuses the hints that it has not settled, so that it ends before the sender's timeout.
+const SETTLING_TIME: Duration = Duration::from_secs(2);
 
 type Reply<T> = Result<Logged<T>, Status>;
 
@@ -228,6 +234,7 @@ impl PeerParts {
         let epoch = self.wal.epoch();
         self.wal.check_writable().map_err(unavailable)?;
         let root_of = |_slot| Some(request.root);
+        let keys = Vec::from_iter(records.iter().map(|(key, _)| key.clone()));
         let merged = self.replica.merge(root_of, records, self.clock.now());
         self.metrics
             .hlc_rejected
@@ -236,7 +243,9 @@ impl PeerParts {
         // so that repair does not copy the delivered records again.
         self.queries
             .mark_for_repair(&SlotSet::from_bytes(&request.repair));
-        let refused = merged.rejected_indexes();
+        let unsettled = self.settle_protected(&merged.below_mark).await;
+        let unsettled = (0..keys.len()).filter(|it| unsettled.contains(&keys[*it]));
+        let refused = merged.rejected_indexes().chain(unsettled);
         let refused: Vec<u32> = refused
             .filter_map(|place| u32::try_from(place).ok())
             .collect();
@@ -247,6 +256,29 @@ impl PeerParts {
             clock: self.present_clock(),
             refused,
         }))
+    }
+
+    /// Settles the protected keys among the hints that this node's mark covers. Without the value, the mark would turn reads into
+    /// misses as soon as another owner fails. Returns the keys whose hints the sender must keep.
+    async fn settle_protected<'a>(&self, below_mark: &'a [(Key, bool)]) -> HashSet<&'a Key> {
+        let protected = Vec::from_iter(below_mark.iter().filter(|it| it.1).map(|it| &it.0));
+        let until = self.clock.monotonic() + SETTLING_TIME;
+        let mut unsettled = HashSet::new();
+        for some in protected.chunks(SETTLED_KEYS_MAX) {
+            if !unsettled.is_empty() || self.clock.monotonic() >= until {
+                unsettled.extend(some.iter().copied());
+                continue;
+            }
+            let updates = &self.coordinator.updates;
+            let settling = some
+                .iter()
+                .map(|key| updates.settle_on_all(Key::clone(key), true));
+            let results = some.iter().zip(join_all(Vec::from_iter(settling)).await);
+            unsettled.extend(results.filter_map(|(key, is_settled)| (!is_settled).then_some(*key)));
+        }
+        let settled = protected.len() - unsettled.len();
+        self.metrics.repair_settled.inc_by(settled as u64);
+        unsettled
     }
 
     pub(super) async fn notify(&self, request: peer::NotifyRequest) -> Reply<peer::NotifyResponse> {

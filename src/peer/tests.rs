@@ -14,7 +14,7 @@ use crate::{
     context::NodeContext,
     key::{Key, Slot},
     ring::table::SlotTable,
-    store::{Body, Form, Lookup, Record, Store, Value},
+    store::{Body, Class, Form, Lookup, Record, Retention, Store, Value},
     sync::{Mutex, lock},
     telemetry::traces::Tracer,
     transport::records,
@@ -139,6 +139,26 @@ async fn a_delivery_rejects_records_with_versions_too_far_ahead() {
     assert_eq!(api.parts.metrics.hlc_rejected.get(), 2);
     let is_stored = |(key, _): &(Key, Record)| matches!(store.peek(key, EPOCH), Lookup::Hit(_));
     assert_eq!(batch.each_ref().map(is_stored), [true, false, true, false]);
+}
+
+#[tokio::test]
+async fn a_delivery_settles_the_protected_hints_below_the_mark() {
+    let (api, store) = api(SingleNode::default());
+    for slot in (0..SLOTS).map(Slot) {
+        store.raise_mark(slot, stamped(EPOCH - 1).version);
+    }
+    let mut lock = stamped(EPOCH - 2);
+    lock.set_retention(Retention::of(Class::Lock));
+    let batch = [(key("page"), stamped(EPOCH - 2)), (key("lock"), lock)];
+    let request = peer::DeliverRequest {
+        root: ring_of(&[OWN]).root(),
+        records: records::encode(&batch),
+        classes: records::encode_classes(&batch),
+        ..Default::default()
+    };
+    let answer = api.deliver(Request::new(request)).await.unwrap();
+    assert!(answer.get_ref().refused.is_empty());
+    assert_eq!(api.parts.metrics.repair_settled.get(), 1);
 }
 
 #[test]
