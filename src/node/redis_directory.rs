@@ -24,6 +24,7 @@ use crate::{
     clock::Monotonic,
     config::Advertise,
     key::KeyHash,
+    protocol::Feature,
     resp::discovery::{Directory, Nodes, RedisNode, RingView},
     ring::{RingMember, attachment::Attachment},
     sync::{Mutex, lock},
@@ -37,6 +38,8 @@ const RETRY_MAX: Duration = Duration::from_secs(1);
 const REQUESTS_MAX: usize = 8;
 /// How long the result of a quorum check is reused while the same members are linked. A check visits all slots.
 const QUORUM_CHECK_LIFE: Duration = Duration::from_millis(250);
+/// How long the address of an absent peer is kept if the peer is not in the ring. A restart usually takes less time.
+const ABSENT_PEER_LIFE: Duration = Duration::from_mins(5);
 
 pub(super) struct RedisDirectory {
     status: Arc<NodeStatus>,
@@ -44,6 +47,10 @@ pub(super) struct RedisDirectory {
     uses_local_address: bool,
     /// The addresses of peers that are alive or suspect. `None` for a peer of a release that reports none.
     peers: Mutex<BTreeMap<RingMember, Option<RedisNode>>>,
+    /// The last addresses of the processes that are no longer present, and since when they are absent.
+    absent_peers: Mutex<BTreeMap<NodeId, (RedisNode, Monotonic)>>,
+    /// See [`RingView::first_epoch`]. The start time in milliseconds since the Unix epoch.
+    first_epoch: u64,
     quorum_check: Mutex<Option<QuorumCheck>>,
 }
 
@@ -68,8 +75,10 @@ impl RedisDirectory {
         Arc::new(Self {
             uses_local_address: server.resp.announce.is_none()
                 && server.advertise.as_ref().is_none_or(is_local),
+            first_epoch: status.context.clock.wall_millis(),
             status,
             peers: Mutex::new(BTreeMap::new()),
+            absent_peers: Mutex::new(BTreeMap::new()),
             quorum_check: Mutex::new(None),
         })
     }
@@ -94,12 +103,18 @@ impl RedisDirectory {
         }
     }
 
-    /// Forgets the peers that are not present, and asks new peers for their addresses. Returns whether all of them have
+    /// Notes the peers that are no longer present, and asks new peers for their addresses. Returns whether all of them have
     /// answered.
     async fn fetch_missing(&self, view: &View) -> bool {
         let peers = view.present().filter(|member| member.node_id != view.own);
         let mut missing: BTreeSet<_> = peers.map(RingMember::of).collect();
-        lock(&self.peers).retain(|peer, _| missing.remove(peer));
+        {
+            let (mut peers, mut absent) = (lock(&self.peers), lock(&self.absent_peers));
+            let now = self.status.context.clock.monotonic();
+            let ended = peers.extract_if(.., |peer, _| !missing.remove(peer));
+            absent.extend(ended.filter_map(|(peer, node)| Some((peer.node_id, (node?, now)))));
+            absent.retain(|id, (_, since)| self.may_return(*id, *since));
+        }
         let fetched = stream::iter(missing).map(|peer| self.fetch(peer));
         let fetched: Vec<bool> = fetched.buffer_unordered(REQUESTS_MAX).collect().await;
         !fetched.contains(&false)
@@ -126,6 +141,14 @@ impl RedisDirectory {
         let node = report.and_then(|report| reported_node(peer.node_id, &report));
         lock(&self.peers).insert(peer, node);
         true
+    }
+
+    /// Whether a peer that has been absent since this time is still in the ring, or may be restarting.
+    fn may_return(&self, id: NodeId, since: Monotonic) -> bool {
+        let context = &self.status.context;
+        let ring = context.map.ring.load_full();
+        context.clock.monotonic() < since + ABSENT_PEER_LIFE
+            || ring.is_some_and(|ring| ring.members().iter().any(|it| it.node_id == id))
     }
 
     fn is_linked(&self, node: NodeId) -> bool {
@@ -171,6 +194,15 @@ impl RedisDirectory {
 }
 
 impl Directory for RedisDirectory {
+    fn known_peers(&self) -> Vec<RedisNode> {
+        let (present, absent) = (lock(&self.peers), lock(&self.absent_peers));
+        let absent = absent
+            .iter()
+            .filter(|(id, (_, since))| self.may_return(**id, *since))
+            .map(|(_, (node, _))| node);
+        present.values().flatten().chain(absent).cloned().collect()
+    }
+
     fn is_stopping(&self) -> bool {
         self.status.departure.stopping.is_cancelled()
     }
@@ -183,6 +215,8 @@ impl Directory for RedisDirectory {
             partitioner: map.partitioner,
             ring: map.ring.load_full(),
             is_admitting: status.coordinator.check_admitting().is_ok(),
+            allows_contiguous_ranges: Feature::Safeguards.is_supported_by_all(&status.view()),
+            first_epoch: self.first_epoch,
         });
         Some((ring_view?, status.context.clock.monotonic()))
     }

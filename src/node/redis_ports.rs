@@ -51,12 +51,12 @@ impl Node {
         };
         workers.spawn("Redis routes", Box::pin(routing));
         for (kind, listeners) in [
-            (PortKind::Standalone, listeners.standalone),
+            (PortKind::StandaloneOnly, listeners.standalone),
             (PortKind::Cluster, listeners.cluster),
         ] {
             for listener in listeners {
                 let stop = match kind {
-                    PortKind::Standalone => self.stop_clients.clone(),
+                    PortKind::Standalone | PortKind::StandaloneOnly => self.stop_clients.clone(),
                     PortKind::Cluster => self.stop_redirections.clone(),
                 };
                 let stop = stop.cancelled_owned();

@@ -32,8 +32,10 @@ use crate::{
 /// The port at which a client has connected.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum PortKind {
-    /// The client port, or `server.resp.port`.
+    /// The client port. It serves standalone clients, and cluster clients that do not need CLUSTER NODES.
     Standalone,
+    /// `server.resp.port`. It refuses to describe the cluster, so that clients that probe for one choose standalone mode.
+    StandaloneOnly,
     /// `server.resp.cluster_port`.
     Cluster,
 }
@@ -42,7 +44,7 @@ impl PortKind {
     /// The mode that the node reports on this port, in HELLO and INFO.
     pub(super) const fn mode(self) -> &'static str {
         match self {
-            Self::Standalone => "standalone",
+            Self::Standalone | Self::StandaloneOnly => "standalone",
             Self::Cluster => "cluster",
         }
     }

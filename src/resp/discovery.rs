@@ -4,9 +4,11 @@
 //! - `nodes`: the nodes that can serve a client, and their order.
 //! - `routes`: the primary of each hash slot, with `cluster.key_hash: redis`.
 //! - `cluster`: replies to CLUSTER.
+//! - `known_addresses`: the addresses to which a client follows MOVED.
 //! - `sentinel`: the Sentinel port.
 
 mod cluster;
+mod known_addresses;
 mod nodes;
 mod routes;
 mod sentinel;
@@ -15,8 +17,11 @@ use std::sync::{Arc, OnceLock};
 
 use arc_swap::ArcSwapOption;
 
-use self::cluster::{Layout, Shard};
 pub(super) use self::routes::Routes;
+use self::{
+    cluster::{Layout, Shard},
+    known_addresses::KnownAddresses,
+};
 pub use self::{
     nodes::{Directory, Endpoint, Nodes, RedisNode, RingView},
     sentinel::Sentinel,
@@ -29,6 +34,7 @@ use super::{
     wire::{fault::Fault, reply::Reply},
 };
 use crate::{
+    clock::Monotonic,
     key::hash_slot,
     sync::{Mutex, lock},
 };
@@ -39,6 +45,19 @@ const NOT_THE_CLUSTER_PORT: Fault = Fault::Other(
     "ERR This instance has cluster support disabled for CLUSTER NODES on this port: use server.resp.cluster_port",
 );
 
+/// Socket.IO's adapter adds the replies to PUBSUB of only the primaries with this library, and of all nodes with others.
+const ASKS_ONLY_PRIMARIES: &str = "node-redis";
+
+/// The subscribers that PUBSUB reports. Cluster clients add the replies of several nodes, and must count each subscriber once.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum SubscriberScope {
+    Cluster,
+    /// Those of this node, as in Redis Cluster.
+    Node,
+    /// None, because the client's primary reports all.
+    Empty,
+}
+
 /// The source of the nodes that cluster clients may use. Empty in a node without ports, such as a simulated one.
 #[derive(Default)]
 pub(crate) struct Discovery {
@@ -46,6 +65,7 @@ pub(crate) struct Discovery {
     routes: Arc<ArcSwapOption<Routes>>,
     /// Held while the routes are computed from their predecessor.
     refreshing: Mutex<()>,
+    known_addresses: Mutex<KnownAddresses>,
 }
 
 impl Discovery {
@@ -103,10 +123,14 @@ impl Discovery {
 
     /// For a client of the cluster port, its primary, unless that is this node. With routes, each node is a primary.
     pub(super) fn other_primary(&self, client: &Client) -> Option<Endpoint> {
+        (client.port_kind() == PortKind::Cluster).then(|| self.other_primary_at_any_port(client))?
+    }
+
+    fn other_primary_at_any_port(&self, client: &Client) -> Option<Endpoint> {
         let socket = client
             .socket
             .as_ref()
-            .filter(|it| it.kind == PortKind::Cluster && self.routes.load().is_none())?;
+            .filter(|_| self.routes.load().is_none())?;
         let listing =
             self.directory
                 .get()?
@@ -118,6 +142,43 @@ impl Discovery {
             .next()
             .filter(|it| it.id != listing.own.id)
             .map(|it| it.address)
+    }
+
+    /// `is_read_only` is whether the client has sent READONLY. On the client port, only this shows that it is a cluster client.
+    pub(super) fn subscriber_scope(&self, client: &Client, is_read_only: bool) -> SubscriberScope {
+        let asks_one_node = || {
+            let library = &client.profile.labels().library_name;
+            self.routes.load().is_none() && library.starts_with(ASKS_ONLY_PRIMARIES)
+        };
+        match client.port_kind() {
+            PortKind::Standalone
+                if is_read_only
+                    && !asks_one_node()
+                    && self.other_primary_at_any_port(client).is_some() =>
+            {
+                SubscriberScope::Empty
+            }
+            PortKind::Cluster if !asks_one_node() => SubscriberScope::Node,
+            _ => SubscriberScope::Cluster,
+        }
+    }
+
+    /// Whether the client would refuse a redirection to the primary of this hash slot.
+    pub(super) fn is_primary_unknown(
+        &self,
+        routes: &Routes,
+        hash_slot: u16,
+        client: &Client,
+        now: Monotonic,
+    ) -> bool {
+        let address = routes
+            .primary(hash_slot)
+            .and_then(|it| it.cluster_address.as_ref());
+        address
+            .zip(client.socket.as_ref())
+            .is_some_and(|(address, socket)| {
+                lock(&self.known_addresses).is_unknown(socket.remote.ip(), address, now)
+            })
     }
 
     /// The reply that sends a client to its [other primary](Self::other_primary).
@@ -133,7 +194,7 @@ fn moved(hash_slot: u16, Endpoint { host, port }: &Endpoint) -> Reply {
 
 pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) -> Reply {
     let socket = client.socket.as_ref();
-    let is_cluster_port = socket.is_some_and(|socket| socket.kind == PortKind::Cluster);
+    let is_cluster_port = client.port_kind() == PortKind::Cluster;
     let describe: fn(&Layout) -> Reply = match command {
         DiscoveryCommand::Role => {
             let offset = Reply::Integer(REPLICATION_OFFSET);
@@ -150,6 +211,8 @@ pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) ->
                 }
             });
         }
+        // If CLUSTER SLOTS succeeds, rueidis enters cluster mode, and panics at a command on keys of several slots.
+        _ if client.port_kind() == PortKind::StandaloneOnly => return Fault::NoCluster.into(),
         // If this command succeeds, StackExchange.Redis refuses databases and commands on keys of several slots.
         DiscoveryCommand::Nodes if !is_cluster_port => return NOT_THE_CLUSTER_PORT.into(),
         DiscoveryCommand::Nodes => Layout::nodes,
@@ -163,7 +226,7 @@ pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) ->
     };
     let (remote, local) = (socket.remote.ip(), socket.local.ip());
     let has_tls = !port.guard.ports.expiry().is_zero();
-    describe(&match port.discovery.refresh_routes() {
+    let mut layout = match port.discovery.refresh_routes() {
         // Clients give each node one role, so a primary cannot be listed as a replica of other ranges.
         Some(routes) => Layout {
             own: routes.own(local),
@@ -173,8 +236,18 @@ pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) ->
                     ranges,
                 }
             })),
+            failed: Vec::new(),
+            epoch: routes.epoch,
             has_tls,
         },
         None => Layout::of_one_shard(directory.nodes().list(socket.kind, remote, local), has_tls),
-    })
+    };
+    if is_cluster_port && matches!(command, DiscoveryCommand::Nodes | DiscoveryCommand::Info) {
+        layout.add_failed(directory.known_peers());
+    }
+    if matches!(command, DiscoveryCommand::Nodes) && !layout.shards.is_empty() {
+        let now = port.guard.clock.monotonic();
+        lock(&port.discovery.known_addresses).record(remote, layout.addresses(), now);
+    }
+    describe(&layout)
 }

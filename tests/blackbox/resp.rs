@@ -1,6 +1,7 @@
 //! The Redis protocol, which every node serves on its client port.
 
 mod blocking;
+mod cluster_clients;
 mod counts;
 mod discovery;
 mod events;

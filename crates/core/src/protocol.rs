@@ -18,6 +18,7 @@ pub const NEWEST: u8 = 21;
 #[repr(u8)]
 pub enum Feature {
     /// Rings refuse each other, and a finished handoff proves a slot. Older members give up their ring for an older one.
+    /// Redis cluster clients get contiguous ranges of hash slots, for which older members would name other primaries.
     Safeguards = 21,
 }
 

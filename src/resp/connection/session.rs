@@ -6,6 +6,7 @@ mod pushes;
 mod queue;
 mod redirections;
 mod replies;
+mod subscribers;
 
 use std::{
     collections::{BTreeMap, HashSet, VecDeque},
@@ -101,6 +102,8 @@ pub(in crate::resp) struct Session {
     replies: ReplyMode,
     /// Whether the command that was parsed last gets no reply.
     is_muted: bool,
+    /// Whether the client has sent READONLY, as cluster clients do to a replica. It can still write.
+    is_read_only: bool,
     /// Whether the node is stopping, and sends this cluster client to another node.
     is_redirecting: bool,
     /// The primaries of the hash slots, for a client of the cluster port with `cluster.key_hash: redis`.
@@ -153,6 +156,7 @@ impl Session {
             receives_pushes: false,
             replies: ReplyMode::On,
             is_muted: false,
+            is_read_only: false,
             is_redirecting: false,
             routes: None,
             serves_all_keys: false,
@@ -287,7 +291,8 @@ impl Session {
             ParsedCommand::Cluster(question) => {
                 // Later commands depend on the setting when they are parsed.
                 self.ends_batch |= matches!(question, Question::SetEvents(_));
-                Step::Ask(self.database, question)
+                self.partial_pubsub(&question)
+                    .unwrap_or(Step::Ask(self.database, question))
             }
             ParsedCommand::Node(About::Replicas(replicas, timeout))
                 if self.last_command != CommandId::EXEC =>
@@ -420,6 +425,10 @@ impl Session {
             SessionCommand::Id => Reply::Integer(self.client.id),
             SessionCommand::User => Reply::text(self.client.profile.labels().user()),
             SessionCommand::SetReplies(mode) => self.set_replies(mode),
+            SessionCommand::SetReadOnly(is_read_only) => {
+                self.is_read_only = is_read_only;
+                OK
+            }
             SessionCommand::Ignored => OK,
             SessionCommand::Backup(it) => {
                 return self.step(ParsedCommand::Cluster(Question::Backup(it)));
@@ -480,7 +489,7 @@ impl Session {
     /// Executes RESET.
     fn reset(&mut self) -> Step {
         self.identity = Identity::new(&self.port.guard, self.identity.is_certified());
-        (self.protocol, self.database) = Default::default();
+        (self.protocol, self.database, self.is_read_only) = Default::default();
         (self.queue, self.watched) = Default::default();
         self.deadline = None;
         self.client.profile.reset();

@@ -3,7 +3,7 @@
 
 use std::ops::RangeInclusive;
 
-use super::nodes::{ListedNode, Listing};
+use super::nodes::{Endpoint, ListedNode, Listing, RedisNode};
 use crate::{
     key::HASH_SLOTS,
     resp::{
@@ -20,6 +20,10 @@ pub(super) struct Layout {
     pub(super) own: ListedNode,
     /// Empty if no node can serve.
     pub(super) shards: Vec<Shard>,
+    /// The peers that clients cannot use, but that may return.
+    pub(super) failed: Vec<ListedNode>,
+    /// The configuration epoch of this node.
+    pub(super) epoch: u64,
     /// Whether the client ports accept TLS.
     pub(super) has_tls: bool,
 }
@@ -40,8 +44,29 @@ impl Layout {
         Self {
             own,
             shards: Vec::from_iter(shard),
+            failed: Vec::new(),
+            epoch: 1,
             has_tls,
         }
+    }
+
+    /// Adds these peers as failed nodes with their cluster ports, unless their id or address is already listed.
+    pub(super) fn add_failed(&mut self, peers: Vec<RedisNode>) {
+        for peer in peers {
+            if let Some(address) = peer.cluster_address
+                && !self
+                    .all()
+                    .any(|it| it.id == peer.id || it.address == address)
+            {
+                let id = peer.id;
+                self.failed.push(ListedNode { id, address });
+            }
+        }
+    }
+
+    /// The addresses in the reply to CLUSTER NODES.
+    pub(super) fn addresses(&self) -> impl Iterator<Item = &Endpoint> {
+        self.all().map(|it| &it.address)
     }
 
     /// The reply to CLUSTER MYID.
@@ -109,6 +134,9 @@ impl Layout {
 
     /// The reply to CLUSTER NODES. Clients need a line with the flag `myself`, so this node is listed as a failed
     /// replica while it cannot serve.
+    ///
+    /// Failed peers are listed because Lettuce follows MOVED only to listed addresses. They are replicas without a primary,
+    /// because Lettuce sends scans to failed primaries, and reads to a primary's failed replicas.
     pub(super) fn nodes(&self) -> Reply {
         let Some(first) = self.shards.first() else {
             return DOWN.into();
@@ -140,6 +168,10 @@ impl Layout {
         if !self.usable().any(|it| *it == self.own) {
             text.push_str(&line(first, &self.own, ",fail"));
         }
+        text.extend(self.failed.iter().map(|node| {
+            let (id, Endpoint { host, port }) = (node.redis_id(), &node.address);
+            format!("{id} {host}:{port}@0 slave,fail - 0 0 1 disconnected\n")
+        }));
         Reply::Text(text.into())
     }
 
@@ -155,13 +187,19 @@ impl Layout {
             .iter()
             .filter(|it| !it.ranges.is_empty())
             .count();
-        let known = 1 + self.usable().filter(|it| **it != self.own).count();
+        let (known, epoch) = (self.all().count(), self.epoch);
         let text = format!(
             "cluster_state:{state}\r\ncluster_slots_assigned:{slots}\r\ncluster_slots_ok:{slots}\r\n\
              cluster_slots_pfail:0\r\ncluster_slots_fail:0\r\ncluster_known_nodes:{known}\r\n\
-             cluster_size:{shards}\r\ncluster_current_epoch:1\r\ncluster_my_epoch:1\r\n"
+             cluster_size:{shards}\r\ncluster_current_epoch:{epoch}\r\ncluster_my_epoch:{epoch}\r\n"
         );
         Reply::Text(text.into())
+    }
+
+    /// This node, the usable peers and the failed peers.
+    fn all(&self) -> impl Iterator<Item = &ListedNode> {
+        let peers = self.usable().filter(|it| **it != self.own);
+        [&self.own].into_iter().chain(peers).chain(&self.failed)
     }
 
     fn usable(&self) -> impl Iterator<Item = &ListedNode> {
@@ -211,6 +249,18 @@ mod tests {
                      id1 n1:7001@0 myself,slave,fail id2 0 0 1 connected\n";
         assert!(reply(&[2], Layout::nodes).contains(lines));
         assert!(!reply(&[2], Layout::slots).contains("n1"));
+    }
+
+    #[test]
+    fn a_failed_peer_is_listed_unless_another_node_has_its_address() {
+        let ip = [10, 0, 0, 1].into();
+        let listing = Nodes::example(1, &[1, 2]).list(PortKind::Cluster, ip, ip);
+        let mut known = Nodes::example(1, &[2, 3, 4, 5]).peers;
+        known[2].cluster_address = known[0].cluster_address.clone();
+        known[3].cluster_address = known[1].cluster_address.clone();
+        let mut layout = Layout::of_one_shard(listing, false);
+        layout.add_failed(known);
+        assert_eq!(Vec::from_iter(layout.failed.iter().map(|it| it.id)), [3]);
     }
 
     #[test]

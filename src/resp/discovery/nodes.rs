@@ -14,6 +14,12 @@ pub trait Directory: Send + Sync + 'static {
     /// The current state. Does not wait for peers.
     fn nodes(&self) -> Nodes;
 
+    /// The peers whose addresses this node knows, including those that clients cannot use but that may return. Peers that
+    /// are present come first.
+    fn known_peers(&self) -> Vec<RedisNode> {
+        Vec::new()
+    }
+
     /// Whether this node has begun a graceful shutdown.
     fn is_stopping(&self) -> bool {
         false
@@ -33,6 +39,10 @@ pub struct RingView {
     pub ring: Option<Arc<Ring>>,
     /// Whether this node still accepts requests.
     pub is_admitting: bool,
+    /// Whether all members choose contiguous ranges where possible. Otherwise each primary is the first usable owner.
+    pub allows_contiguous_ranges: bool,
+    /// The epoch of this process's first routes. It differs from the epochs of the node's earlier processes.
+    pub first_epoch: u64,
 }
 
 /// An address that clients connect to.
@@ -102,7 +112,7 @@ impl Nodes {
     pub(super) fn list(&self, kind: PortKind, remote: IpAddr, local: IpAddr) -> Listing {
         let listed = |node: &RedisNode| {
             let address = match kind {
-                PortKind::Standalone => &node.address,
+                PortKind::Standalone | PortKind::StandaloneOnly => &node.address,
                 PortKind::Cluster => node.cluster_address.as_ref()?,
             };
             Some(self.listed(node.id, address, local))

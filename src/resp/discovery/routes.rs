@@ -1,4 +1,7 @@
-//! The primary of each range of hash slots, with `cluster.key_hash: redis`. It is the first owner that clients can use.
+//! The primary of each range of hash slots, with `cluster.key_hash: redis`. It is an owner that clients can use.
+//!
+//! If every member owns every slot, each is the primary of one contiguous range. That keeps CLUSTER SLOTS short for clients
+//! that send it in each web request. In a larger ring, a member's slots are scattered anyway, and the first owner is the primary.
 //!
 //! Nodes learn of changes at different times. A node therefore keeps serving a slot for [`GRACE`] after it has ceased to be
 //! the primary, so that two nodes do not send a client back and forth.
@@ -10,6 +13,7 @@ use crate::{
     clock::Monotonic,
     key::Slot,
     resp::{clients::Client, wire::reply::Reply},
+    ring::Ring,
     slot_set::SlotSet,
 };
 
@@ -29,6 +33,8 @@ pub(in crate::resp) struct Routes {
     expires: Monotonic,
     /// How often a primary has ceased to be usable.
     pub(in crate::resp) losses: u64,
+    /// `cluster_my_epoch`. It grows when this node's ranges change. Valkey GLIDE then repeats its scan of this node.
+    pub(super) epoch: u64,
 }
 
 impl Routes {
@@ -46,7 +52,15 @@ impl Routes {
         );
         primaries.sort_unstable_by_key(|it| it.id);
         let index_of = |id: u64| primaries.binary_search_by_key(&id, |it| it.id).ok();
+        let contiguous = ring_view
+            .ring
+            .as_ref()
+            .filter(|_| ring_view.allows_contiguous_ranges)
+            .and_then(|ring| ContiguousRanges::of(ring, index_of));
         let primary_of = |slot: Slot| {
+            if let Some(ranges) = &contiguous {
+                return Some(ranges.primary(slot));
+            }
             let owners = ring_view
                 .ring
                 .iter()
@@ -67,13 +81,20 @@ impl Routes {
             Some(_) | None => Monotonic::MAX,
         }));
         let has_lost = |before: &Self| before.primaries.iter().any(|it| index_of(it.id).is_none());
+        let served: SlotSet = slots()
+            .filter(|it| served_until[it.index()] > now)
+            .collect();
+        let has_other_ranges = |before: &Self| {
+            let is_primary = |until: &Monotonic| *until == Monotonic::MAX;
+            let own = served_until.iter().map(is_primary);
+            *before.served != served || own.ne(before.served_until.iter().map(is_primary))
+        };
         Self {
             losses: before.map_or(0, |it| it.losses + u64::from(has_lost(it))),
-            served: Arc::new(
-                slots()
-                    .filter(|it| served_until[it.index()] > now)
-                    .collect(),
-            ),
+            epoch: before.map_or(ring_view.first_epoch, |it| {
+                it.epoch + u64::from(has_other_ranges(it))
+            }),
+            served: Arc::new(served),
             expires: served_until
                 .iter()
                 .copied()
@@ -89,7 +110,10 @@ impl Routes {
     }
 
     pub(super) fn is_current(&self, ring_view: &RingView, nodes: &Nodes, now: Monotonic) -> bool {
-        let inputs = |it: &RingView| (it.ring.as_ref().map(|ring| ring.hash()), it.is_admitting);
+        let inputs = |it: &RingView| {
+            let ring = it.ring.as_ref().map(|ring| ring.hash());
+            (ring, it.is_admitting, it.allows_contiguous_ranges)
+        };
         now < self.expires && inputs(&self.ring_view) == inputs(ring_view) && self.nodes == *nodes
     }
 
@@ -106,10 +130,14 @@ impl Routes {
 
     /// The reply that sends a client to the primary of a hash slot.
     pub(in crate::resp) fn moved(&self, hash_slot: u16, client: &Client) -> Option<Reply> {
-        let slot = self.ring_view.partitioner.slot_of_hash_slot(hash_slot);
-        let primary = &self.primaries[*self.of_slot.get(slot.index())?];
-        let listed = self.listed(primary, client.socket.as_ref()?.local.ip());
+        let listed = self.listed(self.primary(hash_slot)?, client.socket.as_ref()?.local.ip());
         Some(super::moved(hash_slot, &listed.address))
+    }
+
+    /// The primary of a hash slot. `None` if no node is usable.
+    pub(super) fn primary(&self, hash_slot: u16) -> Option<&RedisNode> {
+        let slot = self.ring_view.partitioner.slot_of_hash_slot(hash_slot);
+        Some(&self.primaries[*self.of_slot.get(slot.index())?])
     }
 
     /// This node for a client that has reached it at `local`.
@@ -149,6 +177,37 @@ impl Routes {
     }
 }
 
+/// Divides the slots into one equal range per member, in the order of the node ids.
+///
+/// The usable members share the range of an unusable one. A usable member always keeps its own range, so nodes that disagree
+/// about a third node do not redirect to each other.
+struct ContiguousRanges {
+    slots: usize,
+    /// For each member, its index among the primaries. `None` if it is unusable.
+    members: Vec<Option<usize>>,
+    /// The indices in `members`. Not empty.
+    usable: Vec<usize>,
+}
+
+impl ContiguousRanges {
+    /// `None` if some member does not own all slots, or if no member is usable.
+    fn of(ring: &Ring, index_of: impl Fn(u64) -> Option<usize>) -> Option<Self> {
+        let members = Vec::from_iter(ring.members().iter().map(|it| index_of(it.node_id.0)));
+        let usable = Vec::from_iter(members.iter().flatten().copied());
+        (members.len() == usize::from(ring.owner_count()) && !usable.is_empty()).then(|| Self {
+            slots: ring.shape().slots.into(),
+            members,
+            usable,
+        })
+    }
+
+    fn primary(&self, slot: Slot) -> usize {
+        let scaled = slot.index() * self.members.len();
+        let (range, offset) = (scaled / self.slots, scaled % self.slots);
+        self.members[range].unwrap_or(self.usable[offset * self.usable.len() / self.slots])
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use shard_cache_membership::identity::{BootId, NodeId};
@@ -156,7 +215,7 @@ mod tests {
     use super::*;
     use crate::{
         key::{HASH_SLOTS, KeyHash, Partitioner},
-        ring::{Bootstrap, Ring, RingMember, Shape, zone::ZonedMember},
+        ring::{Bootstrap, RingMember, Shape, zone::ZonedMember},
     };
 
     const SLOTS: u16 = 100;
@@ -164,6 +223,11 @@ mod tests {
 
     /// The routes of node `own` in a ring of the nodes 1 to 4.
     fn routes(own: u64, usable: &[u64], before: Option<&Routes>, now: Monotonic) -> Routes {
+        Routes::new(ring_view(4), Nodes::example(own, usable), before, now)
+    }
+
+    /// A ring of the nodes 1 to `members`.
+    fn ring_view(members: u64) -> RingView {
         let member = |id| {
             ZonedMember::without_zone(RingMember {
                 node_id: NodeId(id),
@@ -178,7 +242,7 @@ mod tests {
             formed_millis: 1,
             former: BootId(1),
         };
-        let ring_view = RingView {
+        RingView {
             partitioner: Partitioner {
                 slots: SLOTS,
                 key_hash: KeyHash::Redis,
@@ -186,11 +250,56 @@ mod tests {
             ring: Some(Arc::new(Ring::build(
                 shape,
                 bootstrap,
-                (1..=4).map(member).collect(),
+                (1..=members).map(member).collect(),
             ))),
             is_admitting: true,
+            allows_contiguous_ranges: true,
+            first_epoch: 70,
+        }
+    }
+
+    /// The primary of each slot, as node 1 names it.
+    fn primaries(ring_view: RingView, usable: &[u64]) -> Vec<u64> {
+        let routes = Routes::new(ring_view, Nodes::example(1, usable), None, START);
+        Vec::from_iter(routes.of_slot.iter().map(|it| routes.primaries[*it].id))
+    }
+
+    #[test]
+    fn members_that_own_all_slots_have_one_range_each_and_share_that_of_a_failed_member() {
+        let ranges = |members, usable: &[u64]| {
+            let primaries = primaries(ring_view(members), usable);
+            Vec::from_iter(primaries.chunk_by(u64::eq).map(|it| (it[0], it.len())))
         };
-        Routes::new(ring_view, Nodes::example(own, usable), before, now)
+        assert_eq!(ranges(3, &[1, 2, 3]), [(1, 34), (2, 33), (3, 33)]);
+        assert_eq!(ranges(3, &[1, 2]), [(1, 34), (2, 33), (1, 17), (2, 16)]);
+        assert_eq!(ranges(3, &[1, 3]), [(1, 50), (3, 50)]);
+        assert_eq!(ranges(2, &[1, 2, 3]), [(1, 50), (2, 50)]);
+        assert_eq!(ranges(3, &[4]), [(4, 100)]);
+    }
+
+    #[test]
+    fn the_first_owner_is_the_primary_in_a_larger_ring_and_beside_an_older_release() {
+        for (members, allows_contiguous_ranges) in [(4, true), (3, false)] {
+            let ring_view = RingView {
+                allows_contiguous_ranges,
+                ..ring_view(members)
+            };
+            let ring = ring_view.ring.clone().unwrap();
+            let first = |slot| ring.owners(Slot(slot)).iter().next().unwrap().node_id.0;
+            let expected = Vec::from_iter((0..SLOTS).map(first));
+            assert_eq!(primaries(ring_view, &[1, 2, 3, 4]), expected);
+        }
+    }
+
+    #[test]
+    fn the_epoch_grows_only_when_the_own_ranges_change() {
+        let usual = routes(1, &[1, 2, 3, 4], None, START);
+        let same = routes(1, &[1, 2, 3, 4], Some(&usual), START + GRACE);
+        let failed = routes(1, &[1, 2, 3], Some(&usual), START);
+        let returned = routes(1, &[1, 2, 3, 4], Some(&failed), START);
+        let later = routes(1, &[1, 2, 3, 4], Some(&returned), START + GRACE);
+        let epochs = [usual, same, failed, returned, later].map(|it| it.epoch);
+        assert_eq!(epochs, [70, 70, 71, 72, 73]);
     }
 
     #[test]

@@ -14,10 +14,10 @@ const KEYS: usize = 200;
 
 /// The cluster port of the primary of each range, by the range's last hash slot.
 #[derive(PartialEq, Eq, Debug)]
-struct Primaries(BTreeMap<u64, u16>);
+pub(super) struct Primaries(pub(super) BTreeMap<u64, u16>);
 
 impl Primaries {
-    async fn at(port: u16) -> Self {
+    pub(super) async fn at(port: u16) -> Self {
         let reply = Client::to(port).await.ask("CLUSTER SLOTS").await;
         let range = |it: &serde_json::Value| {
             Some((it[1].as_u64()?, u16::try_from(it[2][1].as_u64()?).ok()?))
@@ -42,7 +42,7 @@ impl Primaries {
     }
 
     /// A key of this primary.
-    fn key_of(&self, port: u16) -> String {
+    pub(super) fn key_of(&self, port: u16) -> String {
         keys()
             .find(|it| self.of(it) == port)
             .expect("each primary has keys")
@@ -53,7 +53,7 @@ fn keys() -> impl Iterator<Item = String> {
     (0..KEYS).map(|number| format!("key:{number}"))
 }
 
-fn moved(key: &str, port: u16) -> serde_json::Value {
+pub(super) fn moved(key: &str, port: u16) -> serde_json::Value {
     json!(format!(
         "-MOVED {} 127.0.0.1:{port}",
         hash_slot(key.as_bytes())

@@ -237,6 +237,8 @@ pub enum SessionCommand {
     User,
     /// CLIENT REPLY.
     SetReplies(ReplyMode),
+    /// READONLY or READWRITE.
+    SetReadOnly(bool),
     /// Accepted without effect.
     Ignored,
     /// ALLKEYS: the cluster port redirects no command of this connection, and its scans cover all slots.

@@ -1,7 +1,7 @@
 //! Parses the commands by which clients find the nodes: CLUSTER, ROLE and their relatives.
 
 use super::{
-    command::{About, DiscoveryCommand, ParsedCommand},
+    command::{About, DiscoveryCommand, ParsedCommand, SessionCommand},
     row::{Group, ParseResult, other},
 };
 use crate::wire::{
@@ -13,14 +13,18 @@ use crate::wire::{
 pub(crate) const GROUPS: &[Group] = &[Group {
     commands: &[
         other("cluster", -2, cluster).options("INFO KEYSLOT MYID NODES SHARDS SLOTS"),
-        other("readonly", 1, accept),
-        other("readwrite", 1, accept),
+        other("readonly", 1, |_| {
+            Ok(ParsedCommand::Session(SessionCommand::SetReadOnly(true)))
+        }),
+        other("readwrite", 1, |_| {
+            Ok(ParsedCommand::Session(SessionCommand::SetReadOnly(false)))
+        }),
         other("asking", 1, accept),
         other("role", 1, |_| {
             Ok(ParsedCommand::Discovery(DiscoveryCommand::Role))
         }),
     ],
-    differences: "`CLUSTER` names one node as the primary of all slots, or each node for its own ranges. See [cluster mode](redis-failover.md#cluster-mode). `CLUSTER NODES` works only on `server.resp.cluster_port`. `READONLY`, `READWRITE` and `ASKING` have no effect. Except on that port, `ROLE` returns `master` on every node.",
+    differences: "`CLUSTER` names one node as the primary of all slots, or each node for its own ranges. See [cluster mode](redis-failover.md#cluster-mode). On `server.resp.port`, only `CLUSTER KEYSLOT` works. `CLUSTER NODES` works only on `server.resp.cluster_port`. Except on that port, `ROLE` returns `master` on every node. `READONLY` and `READWRITE` affect only `PUBSUB`, and `ASKING` has no effect.",
 }];
 
 fn accept(_: &Arguments) -> ParseResult {

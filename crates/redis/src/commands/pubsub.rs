@@ -38,7 +38,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
         other("spublish", 3, |command| publish(command, ShardChannel)).keys(1, 1, 1),
         other("pubsub", -2, pubsub).options("CHANNELS NUMPAT NUMSUB SHARDCHANNELS SHARDNUMSUB"),
     ],
-    differences: "These commands cover the subscribers of all nodes: see [publish and subscribe](redis-messages.md#publish-and-subscribe).",
+    differences: "These commands cover the subscribers of all nodes: see [publish and subscribe](redis-messages.md#publish-and-subscribe). For cluster clients, `PUBSUB` [counts each subscriber at one node](redis-failover.md#counts-of-subscribers).",
 }];
 
 /// The topics that the arguments from `first` on name. The names are copied, because subscriptions keep them.

@@ -135,6 +135,16 @@ impl Notifications {
         receipts.chain([own]).flat_map(|it| it.names).collect()
     }
 
+    /// Like [`Self::subscribers`], for this node only.
+    pub fn count_own_subscribers(&self, topic: &Topic) -> u64 {
+        self.state().subscriptions.count(topic)
+    }
+
+    /// Like [`Self::topic_names`], for this node only.
+    pub fn own_topic_names(&self, filter: &Topic) -> Vec<Bytes> {
+        self.state().subscriptions.names(filter)
+    }
+
     /// Number of topics of a kind that have subscribers on this node.
     pub fn count_own_topics(&self, kind: TopicKind) -> usize {
         self.state().subscriptions.count_of_kind(kind)

@@ -5,6 +5,7 @@ use crate::{
     key::hash_slot,
     resp::{
         commands::{command::ParsedCommand, command_info},
+        discovery::Routes,
         wire::{parser::Arguments, reply::Reply},
     },
 };
@@ -64,6 +65,11 @@ impl Session {
         }
         let keys = command_info::keys(command).ok()?;
         let (discovery, slot) = (&self.port.discovery, hash_slot(keys.first()?));
+        let is_primary_unknown = |routes: &Routes| {
+            let now = self.port.guard.clock.monotonic();
+            !discovery.is_stopping()
+                && discovery.is_primary_unknown(routes, slot, &self.client, now)
+        };
         let moved = match &self.routes {
             None => discovery.moved_to_other_primary(&self.client, slot)?,
             // No primary has all keys. This node serves the command as long as it can.
@@ -75,13 +81,13 @@ impl Session {
                 self.has_unreported_loss = false;
                 routes.moved(slot, &self.client)?
             }
-            Some(routes) if routes.serves(slot) => return None,
+            Some(routes) if routes.serves(slot) || is_primary_unknown(routes) => return None,
             Some(_) => {
                 // The primary may have failed just now.
                 self.routes = discovery.refresh_routes();
                 self.routes
                     .as_ref()
-                    .filter(|it| !it.serves(slot))?
+                    .filter(|it| !it.serves(slot) && !is_primary_unknown(it))?
                     .moved(slot, &self.client)?
             }
         };
