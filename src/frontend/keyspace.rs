@@ -28,6 +28,8 @@ pub(crate) struct RequestContext {
     pub(crate) access: Access,
     pub(crate) at: Monotonic,
     pub(crate) deadline: Result<Monotonic, ApiError>,
+    /// Whether the client has set no deadline, so that a flush waits for its outcome.
+    awaits_outcome: bool,
     /// The tracing span. `None` if the request is not sampled.
     pub(crate) span: Option<Box<Span>>,
 }
@@ -55,12 +57,14 @@ impl RequestGuard {
         timeout: Result<Option<Duration>, Invalid>,
     ) -> RequestContext {
         let at = self.clock.monotonic();
+        let awaits_outcome = matches!(timeout, Ok(None));
         let deadline = timeout.map_err(ApiError::from);
         RequestContext {
             api,
             access,
             at,
             deadline: deadline.and_then(|timeout| self.deadline(at, timeout)),
+            awaits_outcome,
             span: self.begin_span(name, op, headers),
         }
     }
@@ -119,7 +123,11 @@ impl RequestGuard {
                 .all_keys()
                 .map_err(|denied| self.refused(denied))?;
             let scope = Scope::Database(Database::DEFAULT);
-            self.keyspace.flush(scope, context.deadline?).await?;
+            let flush = |deadline| self.keyspace.flush(scope, deadline);
+            match context.awaits_outcome {
+                true => self.repeat_on_keyspace(context.deadline?, flush).await?,
+                false => flush(context.deadline?).await?,
+            }
             Ok(CommandResult::default())
         });
         self.execute(context.api, Op::Flush, context.at, context.span, work)

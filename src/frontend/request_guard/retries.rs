@@ -1,6 +1,8 @@
 //! Redis commands wait for their admission instead of being shed, because few Redis clients would retry. Their connections
 //! meanwhile stop reading.
 
+use std::time::Duration;
+
 use super::{RequestGuard, Requests};
 use crate::{
     clock::Monotonic,
@@ -10,6 +12,9 @@ use crate::{
     telemetry::{Api, ShedReason},
     update::NotUpdated,
 };
+
+/// Pause before a scan or flush is repeated. It exceeds the lead of a flush's version over the clock, so a repetition has a higher one.
+const KEYSPACE_PAUSE: Duration = Duration::from_millis(200);
 
 impl RequestGuard {
     /// Admits Redis commands in the order of their arrival. Also returns the time from which their deadlines count.
@@ -68,6 +73,33 @@ impl RequestGuard {
         );
         is_late && self.coordinator.is_connected() && !self.wal.is_behind()
             || error.is_transient() && self.coordinator.has_delayed(began)
+    }
+
+    /// Executes a scan, count or flush of a client that has set no deadline. Repeats it while it [is delayed](Self::is_delayed) or
+    /// its outcome is unknown, for `server.limits.max_request_timeout`. `deadline` is that of the first attempt.
+    pub(crate) async fn repeat_on_keyspace<T, F: Future<Output = Result<T, RequestError>>>(
+        &self,
+        deadline: Monotonic,
+        attempt: impl Fn(Monotonic) -> F,
+    ) -> Result<T, ApiError> {
+        let mut began = self.clock.monotonic();
+        let timeout = (deadline.saturating_sub(began)).max(self.limits.request_timeout);
+        let (until, mut unknown) = (began + self.limits.max_request_timeout, None);
+        loop {
+            let error = match attempt(until.min(began + timeout)).await {
+                Ok(answer) => return Ok(answer),
+                Err(error) => error,
+            };
+            let may_repeat = error.is_unknown()
+                || unknown.is_some() && error.is_transient()
+                || self.is_delayed(&error, began);
+            if !may_repeat || self.clock.monotonic() + KEYSPACE_PAUSE >= until {
+                return Err(unknown.unwrap_or(error).into());
+            }
+            unknown = unknown.or(Some(error).filter(RequestError::is_unknown));
+            self.clock.sleep(KEYSPACE_PAUSE).await;
+            began = self.clock.monotonic();
+        }
     }
 
     /// Admits requests as a group. Redis commands may wait, which moves their deadline.

@@ -71,7 +71,8 @@ impl Requests {
             Question::Keys(pattern) => self.keys(keyspace, database, &pattern).await,
             Question::Count => {
                 let count = self.ask_keyspace(Op::Scan, async |deadline| {
-                    Ok(keyspace.count(database, deadline).await?)
+                    let count = |deadline| keyspace.count(database, deadline);
+                    self.route.guard.repeat_on_keyspace(deadline, count).await
                 });
                 count.await.map(Reply::count)
             }
@@ -205,21 +206,25 @@ impl Requests {
         let most = self.route.guard.limits.max_batch_items;
         let keys_max = count.max(PAGE_KEYS_MIN).min(most);
         let page = self.ask_keyspace(Op::Scan, async |deadline| {
-            let request = ScanRequest {
-                database,
-                prefix,
-                cursor,
-                keys_max,
-                deadline,
+            let scan = |deadline| {
+                keyspace.scan(ScanRequest {
+                    database,
+                    prefix: prefix.clone(),
+                    cursor,
+                    keys_max,
+                    deadline,
+                })
             };
-            Ok(keyspace.scan(request).await?)
+            self.route.guard.repeat_on_keyspace(deadline, scan).await
         });
         page.await
     }
 
     async fn flush(&self, scope: Scope) -> Result<Reply, ApiError> {
         let flushed = self.ask_keyspace(Op::Flush, async |deadline| {
-            Ok(self.route.guard.keyspace.flush(scope, deadline).await?)
+            let guard = &self.route.guard;
+            let flush = |deadline| guard.keyspace.flush(scope, deadline);
+            guard.repeat_on_keyspace(deadline, flush).await
         });
         self.keeping_absent_watches(flushed).await.map(|()| OK)
     }

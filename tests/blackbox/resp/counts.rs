@@ -1,4 +1,4 @@
-//! DBSIZE and WAIT.
+//! DBSIZE, WAIT, and the other commands on all keys.
 
 use super::Connection;
 use crate::harness::{Cluster, Options};
@@ -20,6 +20,35 @@ async fn dbsize_is_exact_for_each_database() {
         connection
             .expect("DBSIZE\r\n", format!(":{KEYS}\r\n"))
             .await;
+    }
+}
+
+#[tokio::test]
+async fn flushes_and_scans_succeed_after_a_stall_of_their_node() {
+    const ROUNDS: usize = 30;
+    let cluster = Cluster::start(3, Options::default()).await;
+    cluster.wait_until_safe().await;
+    let mut waiting = Vec::new();
+    for (command, reply) in [
+        ("FLUSHDB\r\n", "+OK\r\n"),
+        ("DBSIZE\r\n", ":0\r\n"),
+        ("KEYS *\r\n", "*0\r\n"),
+    ] {
+        let mut connection = Connection::to(&cluster[0]).await;
+        connection.expect(command, reply).await;
+        waiting.push((connection, command, reply));
+    }
+    for (connection, command, _) in &mut waiting {
+        connection.expect(command.repeat(ROUNDS), "").await;
+    }
+    waiting[0].0.expect("", "+OK\r\n").await;
+    waiting[0].0.expect("FLUSHDB\r\n", "").await;
+    cluster[0].freeze();
+    // The stall exceeds the timeout of these commands.
+    tokio::time::sleep(std::time::Duration::from_secs(6)).await;
+    cluster[0].thaw();
+    for (connection, _, reply) in &mut waiting {
+        connection.expect("", reply.repeat(ROUNDS)).await;
     }
 }
 

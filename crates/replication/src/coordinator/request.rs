@@ -381,7 +381,8 @@ pub enum RequestError {
 
 impl RequestError {
     /// Whether a write may have taken effect.
-    pub(super) const fn is_unknown(&self) -> bool {
+    #[must_use]
+    pub const fn is_unknown(&self) -> bool {
         matches!(
             self,
             Self::Unknown { .. } | Self::Unanswered | Self::WriteTimeout { .. }
