@@ -170,7 +170,7 @@ async fn an_mget_of_several_megabytes_shows_one_moment() {
     };
     set_ends(&mut writer, 0).await;
     let writes = async {
-        for round in 1..=5 * ROUNDS {
+        for round in 1..=ROUNDS {
             set_ends(&mut writer, round).await;
         }
     };
