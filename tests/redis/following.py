@@ -179,6 +179,7 @@ def a_source_that_restarts_with_some_keys(target: Target, server: servers.Redis)
     for credentials, saved in (("", 99), ("mover:secret@", 10), ("", 100)):
         with contextlib.ExitStack() as stack:
             with server.running("--dir", str(target.folder), "--dbfilename", "some.rdb", *user) as source:
+                send(source, "FLUSHALL")
                 populate(source, saved)
                 send(source, "SAVE")
                 populate(source, 100)
@@ -289,7 +290,7 @@ def cluster_ports(target: Target, server: servers.Redis) -> None:
             servers.end(nodes[0].process)
             populate(source, 2000)
             follower.stop()
-        check_populated(routed, 2000)
+        check_populated(dataclasses.replace(target, nodes=[it.client() for it in nodes[1:]]), 2000)
 
 
 def a_sentinel_failover(target: Target, server: servers.Redis) -> None:

@@ -7,10 +7,10 @@ use super::link::Link;
 use crate::clock::Monotonic;
 
 /// The time that a node gets for a pipeline, without that for its bytes.
-const DEADLINE_MIN: Duration = Duration::from_secs(3);
+const DEADLINE_MIN: Duration = Duration::from_secs(10);
 const BYTES_PER_SECOND: f64 = 1e6;
 /// The time doubles with each abandoned pipeline, up to this many times.
-const DOUBLINGS_MAX: u64 = 3;
+const DOUBLINGS_MAX: u64 = 2;
 /// If more connections are open, the oldest one is closed.
 const LINKS_MAX: usize = 64;
 /// The writes of a closed connection get this long to reach their owners.

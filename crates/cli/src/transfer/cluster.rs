@@ -24,6 +24,15 @@ use crate::{
 pub(super) const RETRY_TIME: Duration = Duration::from_secs(60);
 pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 const DATA_LOST: &str = "the cluster was flushed, has lost slots or has restarted without its data";
+/// After a node has exited, the writes that it has sent get this long to reach their owners.
+const EXIT_TIME: Duration = Duration::from_secs(2);
+
+/// Whether a pipeline changes keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Reads,
+    Writes,
+}
 
 pub(super) struct Cluster {
     access: Access,
@@ -245,6 +254,7 @@ impl Cluster {
     /// Returns an inner error if the connection fails.
     pub(super) async fn attempt(
         &self,
+        effect: Effect,
         database: u8,
         commands: &[&[u8]],
         mut handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
@@ -256,7 +266,7 @@ impl Cluster {
         };
         let select = command(&["SELECT", &database.to_string()]);
         let pipeline = [&[&select[..]], commands].concat().concat();
-        let deadline = match self.set_deadline(&mut link, pipeline.len()).await? {
+        let deadline = match self.set_deadline(&mut link, effect, pipeline.len()).await? {
             Ok(deadline) => deadline,
             Err(error) => {
                 self.idle.borrow_mut().clear();
@@ -285,37 +295,37 @@ impl Cluster {
         } else {
             self.idle.borrow_mut().clear();
             self.prefer_after(node);
-            if let Some((deadline, last_effect)) = deadline.filter(|_| state.is_err()) {
+            if let Some(last_effect) = deadline.filter(|_| state.is_err()) {
                 let has_exited = self.refuses_connections(&link.address).await;
-                let until = if has_exited { deadline } else { last_effect };
+                let until = if has_exited {
+                    self.clock.monotonic() + EXIT_TIME
+                } else {
+                    last_effect
+                };
                 self.abandoned.borrow_mut().add(link, until);
             }
         }
         Ok(state)
     }
 
-    /// Sets the deadline for a pipeline of this size. Returns upper bounds for the deadline, and for the time at which a write
-    /// of the pipeline can still take effect.
+    /// Sets the deadline for a pipeline of this size. If it writes, returns the time until which its writes can take effect.
     async fn set_deadline(
         &self,
         link: &mut Link,
+        effect: Effect,
         bytes: usize,
-    ) -> Result<Result<Option<(Monotonic, Monotonic)>, String>, Failure> {
-        if !self.has_deadlines {
-            return Ok(Ok(None));
-        }
-        let time = self.abandoned.borrow().time_for(bytes);
+    ) -> Result<Result<Option<Monotonic>, String>, Failure> {
+        let millis = match effect {
+            _ if !self.has_deadlines => return Ok(Ok(None)),
+            // Replaces the deadline of earlier writes on this connection.
+            Effect::Reads => u32::MAX.into(),
+            Effect::Writes => self.abandoned.borrow().time_for(bytes).as_millis(),
+        };
         // The pipeline must not be sent before this reply, because the time counts from the arrival of the command.
-        match link
-            .call(&["DEADLINE", &time.as_millis().to_string()])
-            .await
-        {
-            Ok(Reply::Integer(millis)) => {
-                let (now, left) = (
-                    self.clock.monotonic(),
-                    Duration::from_millis(millis.unsigned_abs()),
-                );
-                Ok(Ok(Some((now + time, now + left))))
+        match link.call(&["DEADLINE", &millis.to_string()]).await {
+            Ok(Reply::Integer(left)) => {
+                let until = self.clock.monotonic() + Duration::from_millis(left.unsigned_abs());
+                Ok(Ok((effect == Effect::Writes).then_some(until)))
             }
             Ok(reply) => Err(unexpected(&reply)),
             Err(error) => Ok(Err(error)),
@@ -385,9 +395,21 @@ impl Cluster {
         Ok(counts)
     }
 
-    /// Executes independent commands, and repeats those that fail for a transient reason. Calls `handle` once for each.
+    /// Like [`Self::execute_with`], for commands that change no keys.
     pub(super) async fn execute(
         &self,
+        database: u8,
+        commands: &[Vec<u8>],
+        handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
+    ) -> Result<(), Failure> {
+        self.execute_with(Effect::Reads, database, commands, handle)
+            .await
+    }
+
+    /// Executes independent commands, and repeats those that fail for a transient reason. Calls `handle` once for each.
+    pub(super) async fn execute_with(
+        &self,
+        effect: Effect,
         database: u8,
         commands: &[Vec<u8>],
         mut handle: impl FnMut(usize, Reply) -> Result<(), Failure>,
@@ -404,7 +426,7 @@ impl Cluster {
                 return Ok(());
             }
             let mut last_error = None;
-            let attempt = self.attempt(database, &open, |index, reply| match reply {
+            let attempt = self.attempt(effect, database, &open, |index, reply| match reply {
                 Reply::Error(error) if is_transient(&error) => {
                     last_error = Some(error);
                     Ok(())

@@ -62,7 +62,8 @@ struct Follower<'a> {
     changes: &'a RefCell<Changes>,
     clock: &'a SystemClock,
     query: &'a QueryArguments,
-    client: Option<Client>,
+    /// The client for the status, and the address of its node.
+    client: Option<(String, Client)>,
     extras: Extras,
     kept_extras: usize,
     watchlist: Watchlist,
@@ -306,16 +307,18 @@ impl Follower<'_> {
 
     /// Whether a node has evicted keys since the last call. `None` if no node has a status.
     async fn has_evicted(&mut self) -> Option<bool> {
-        let client = match self.client.take() {
-            Some(client) => client,
+        // A node that is no longer in use may hang, which would delay the changes.
+        let address = self.importer.cluster.address();
+        let client = match self.client.take().filter(|it| it.0 == address) {
+            Some((_, client)) => client,
             None => self
                 .query
-                .connect_to(&[self.importer.cluster.address()])
+                .connect_to(std::slice::from_ref(&address))
                 .await
                 .ok()?,
         };
         let status = client.cluster_status().await.ok()?;
-        self.client = Some(client);
+        self.client = Some((address, client));
         let counts = status
             .nodes
             .into_iter()

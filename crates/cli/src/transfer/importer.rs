@@ -9,7 +9,7 @@ use futures_util::{
 };
 
 use super::{
-    cluster::{Cluster, refusal},
+    cluster::{Cluster, Effect, refusal},
     key_set::KeySet,
     large,
     ledger::{Ledger, Page},
@@ -188,9 +188,12 @@ impl Importer<'_> {
             _ => {
                 let commands = Vec::from_iter(batch.iter().map(Import::whole));
                 self.cluster
-                    .execute(database, &commands, |index, reply: Reply| {
-                        conclude(index, reply.error())
-                    })
+                    .execute_with(
+                        Effect::Writes,
+                        database,
+                        &commands,
+                        |index, reply: Reply| conclude(index, reply.error()),
+                    )
                     .await?;
             }
         }

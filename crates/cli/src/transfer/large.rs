@@ -5,7 +5,7 @@ use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::{
-    cluster::{Cluster, is_transient},
+    cluster::{Cluster, Effect, is_transient},
     link::{Reply, command},
     writes::{Import, WHOLE_BYTES_MAX, text},
 };
@@ -59,7 +59,12 @@ pub(super) async fn store(
             }
             Err((error, false)) => {
                 cluster
-                    .execute(import.database, &[draft.on_key("DEL", [])], |_, _| Ok(()))
+                    .execute_with(
+                        Effect::Writes,
+                        import.database,
+                        &[draft.on_key("DEL", [])],
+                        |_, _| Ok(()),
+                    )
                     .await?;
                 return Ok(Some(error));
             }
@@ -113,7 +118,7 @@ impl Draft {
                 Err((error, _)) if error == "ERR no such key" => {
                     let delete = [command(&[&b"DEL"[..], &import.key])];
                     return cluster
-                        .execute(import.database, &delete, |_, _| Ok(()))
+                        .execute_with(Effect::Writes, import.database, &delete, |_, _| Ok(()))
                         .await
                         .map(Ok);
                 }
@@ -146,7 +151,7 @@ impl Draft {
             );
             let (count, mut first_error) = (some.len(), None);
             some.push(&extend);
-            let sent = cluster.attempt(database, &some, |index, reply| {
+            let sent = cluster.attempt(Effect::Writes, database, &some, |index, reply| {
                 match reply {
                     Reply::Error(error) => {
                         first_error.get_or_insert((error.clone(), is_transient(&error)));
