@@ -10,17 +10,21 @@ use futures_util::{
 
 use super::{RequestGuard, rewrites::version_condition};
 use crate::{
-    clock::Clock,
-    coordinator::{Command, CommandResult, Coordinator, Outcome, Request, Ttl},
+    clock::{Clock, Monotonic},
+    coordinator::{Command, CommandResult, Coordinator, Outcome, Request, RequestError, Ttl},
     event::Event,
     key::Key,
     notifications::{EndedValue, Notifications, OpenWrite},
     store::End,
     update::Change,
+    version::Version,
 };
 
 const CONCURRENT_READS: usize = 128;
 const READ_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long an expiry waits for a quorum. Its subscribers are then closed.
+const QUORUM_WAIT: Duration = Duration::from_secs(60);
+const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The events of a write, unless it is not applied.
 struct Write<'a> {
@@ -103,36 +107,43 @@ impl RequestGuard {
     }
 }
 
-/// Publishes the events of expired and evicted values, as long as the node runs.
+/// Publishes the events of expired and evicted values, as long as the node runs. With `may_degrade`, an expiry needs no quorum.
 pub(crate) async fn publish_ended_values(
     notifications: Arc<Notifications>,
     coordinator: Arc<Coordinator>,
     clock: Arc<dyn Clock>,
+    may_degrade: bool,
 ) {
     loop {
         let values = notifications.ended_values(CONCURRENT_READS).await;
-        let checks = join_all(
-            values
-                .iter()
-                .map(|it| is_outdated(it, &coordinator, &*clock)),
-        )
-        .await;
-        for (value, is_outdated) in values.into_iter().zip(checks) {
-            notifications.publish_end(value, is_outdated);
+        let until = (!may_degrade).then(|| clock.monotonic() + QUORUM_WAIT);
+        let reads = (values.iter()).map(|it| newest_version(it, &coordinator, &*clock, until));
+        let versions = join_all(reads).await;
+        for (value, newest) in values.into_iter().zip(versions) {
+            match newest {
+                Ok(newest) => notifications.publish_end(value, newest),
+                Err(_) if may_degrade => notifications.publish_end(value, None),
+                Err(_) => notifications.lose_end(value),
+            }
         }
     }
 }
 
-/// Whether this node has missed a write that replaced the value before its expiry.
-async fn is_outdated(value: &EndedValue, coordinator: &Coordinator, clock: &dyn Clock) -> bool {
-    let (End::Expired(at) | End::FieldsExpired(at)) = value.end else {
-        return false;
-    };
-    let read = coordinator
-        .read_version(&value.key, clock.monotonic() + READ_TIMEOUT)
-        .await;
-    read.is_ok_and(|read| {
-        read.version
-            .is_some_and(|it| it > value.version && it.stamp.millis() < at)
-    })
+/// Reads the version of an expired key, because this node may have missed a write. Repeats a failed read until `until`.
+async fn newest_version(
+    value: &EndedValue,
+    coordinator: &Coordinator,
+    clock: &dyn Clock,
+    until: Option<Monotonic>,
+) -> Result<Option<Version>, RequestError> {
+    if value.end == End::Evicted {
+        return Ok(None);
+    }
+    loop {
+        let deadline = clock.monotonic() + READ_TIMEOUT;
+        match coordinator.read_version(&value.key, deadline).await {
+            Err(_) if Some(clock.monotonic()) < until => clock.sleep(RETRY_PAUSE).await,
+            read => return read.map(|it| it.version),
+        }
+    }
 }

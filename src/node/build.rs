@@ -121,6 +121,7 @@ impl Node {
             Arc::clone(&self.notifications),
             Arc::clone(&status.coordinator),
             Arc::clone(&self.context.clock),
+            config.quorum.degrade,
         );
         spawn("keyspace events", Box::pin(ended));
         spawn("fetches", Box::pin(fetch::run(context())));

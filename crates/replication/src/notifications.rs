@@ -6,7 +6,7 @@
 //! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
 //! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
 //!   them at the owners. `reporting`: the owner's side.
-//! - `events`: keyspace notifications. `barriers`, `barrier_state`, `held`: their order.
+//! - `events`: keyspace notifications. `expiries`: which owners report an expiry. `barriers`, `barrier_state`, `held`: their order.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
 //! - `gaps`, `publisher`: which messages a peer or this node may have missed. No I/O. `losses`: closes their subscribers.
 //! - `rewrites`: asks peers whether a new version of a key is a change.
@@ -15,6 +15,7 @@
 mod barrier_state;
 mod barriers;
 mod events;
+mod expiries;
 mod gaps;
 mod held;
 mod keys;

@@ -146,6 +146,40 @@ async fn the_setting_reaches_a_restarted_node_and_each_expiry_is_published_once(
     }
 }
 
+#[tokio::test]
+async fn the_stall_of_an_owner_loses_repeats_and_invents_no_expiry() {
+    const CHANNEL: &str = "__keyevent@0__:expired";
+    let options = Options::default().setting("server.resp.keyspace_events", "Ex");
+    let cluster = Cluster::start(3, options).await;
+    cluster.wait_until_safe().await;
+    let mut events = subscriber(&cluster, CHANNEL).await;
+    let mut writer = Connection::to(&cluster[1]).await;
+    let keys = |prefix: &str| BTreeSet::from_iter((0..30).map(|it| format!("{prefix}{it}")));
+    let mut write = async |prefix: &str, expiry: &str| {
+        let commands = keys(prefix).into_iter();
+        let commands = commands.map(|key| format!("SET {key} x {expiry}\r\n"));
+        (writer.expect(String::from_iter(commands), "+OK\r\n".repeat(30))).await;
+    };
+    let mut expect = async |prefixes: &[&str]| {
+        let mut waiting = BTreeSet::from_iter(prefixes.iter().flat_map(|it| keys(it)));
+        while !waiting.is_empty() {
+            let key = next_event(&mut events, CHANNEL).await;
+            assert!(waiting.remove(&key), "{key}");
+        }
+    };
+    write("refreshed", "EX 12").await;
+    write("before", "EX 12").await;
+    cluster[2].freeze();
+    write("missed", "PX 500").await;
+    write("refreshed", "").await;
+    expect(&["missed", "before"]).await;
+    write("refreshed", "").await;
+    cluster[2].thaw();
+    cluster.wait_until_safe().await;
+    write("after", "EX 2").await;
+    expect(&["after"]).await;
+}
+
 /// The payload of the next message.
 async fn next_event(events: &mut Connection, channel: &str) -> String {
     let header = format!("*3\r\n$7\r\nmessage\r\n${}\r\n{channel}\r\n", channel.len());

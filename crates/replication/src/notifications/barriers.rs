@@ -64,7 +64,9 @@ impl Notifications {
     /// owner may not have received yet. Call this without the lock.
     pub(super) fn expire_before(&self, notices: &[Notice]) {
         let begins_barrier = |notice: &Notice| match &notice.kind {
-            Some(Kind::Publish(it)) => it.revision.is_some(),
+            Some(Kind::Publish(it)) => {
+                it.revision.is_some() && self.event_flags().includes_writes()
+            }
             kind => matches!(kind, Some(Kind::Barrier(_))),
         };
         let context = &self.context;
@@ -79,11 +81,20 @@ impl Notifications {
 
     /// Delivers a message, or holds it back. Returns the number of its subscribers.
     pub(super) fn accept(&self, state: &mut State, publication: Publication) -> u64 {
+        let revision = publication.revision.map(decode_revision);
+        // Without the events of writes, those of ended values need no order.
+        let ordered = revision.filter(|it| !it.has_ended || self.event_flags().includes_writes());
         let message = Message {
             channel: decode_topic(publication.channel.unwrap_or_default()),
             payload: publication.message,
-            order: (publication.revision).map(|it| (publication.key_hash, decode_revision(it))),
+            order: ordered.map(|it| (publication.key_hash, it)),
         };
+        if let Some(ended) = revision.filter(|it| it.has_ended)
+            && state.subscriptions.reach(&message.channel) > 0
+            && !(state.reported_ends).insert(&message.channel.name, &message.payload, ended.version)
+        {
+            return 0;
+        }
         // Other messages must not overtake the events of their publisher.
         if message.order.is_none() && state.barriers.held.len() == 0 {
             return self.deliver(state, &message);

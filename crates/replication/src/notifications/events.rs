@@ -1,11 +1,15 @@
 //! Keyspace notifications: the setting that all nodes share, and the messages for an event.
 //!
-//! The coordinator of a write publishes its events. Each owner of a key sees it expire, so only the first reachable owner
+//! The coordinator of a write publishes its events. Each owner of a key sees it expire, so normally only the first owner
 //! reports that.
 
 use std::{
     collections::VecDeque,
-    sync::atomic::{AtomicU32, Ordering::Relaxed},
+    sync::{
+        Arc,
+        atomic::{AtomicU32, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -14,13 +18,15 @@ use tokio::sync::Notify;
 
 use super::{
     Notifications, Topic, TopicKind,
+    expiries::SkippedEnd,
     peer::OnReceipt,
     state::State,
-    wire::{encode_revision, encode_topic},
+    wire::{encode_revision, encode_topic, millis},
 };
 use crate::{
     event::{Event, EventFlags},
     key::{Database, Key},
+    protocol::Feature,
     store::{End, Revision},
     sync::{Mutex, lock},
     version::Version,
@@ -37,6 +43,8 @@ pub struct EndedValue {
     pub end: End,
     /// The number under which barriers wait for its events.
     write: u64,
+    /// Whether the key has other owners, so that this node can have missed writes.
+    is_replicated: bool,
 }
 
 impl EndedValue {
@@ -151,12 +159,56 @@ impl Notifications {
         self.publish_revision(key, version.map(Revision::written), events);
     }
 
-    /// Publishes the events of an ended value, unless it `is_outdated`.
-    pub fn publish_end(&self, value: EndedValue, is_outdated: bool) {
+    /// Publishes the events of an ended value, unless a write may have replaced it before its expiry. `newest` is the key's version
+    /// at a quorum.
+    pub fn publish_end(&self, value: EndedValue, newest: Option<Version>) {
         let _write = self.resume_write(value.write);
+        let is_outdated = match (value.end, newest.filter(|it| *it > value.version)) {
+            // After an absence, the newest write may hide an earlier one. Another owner then reports a true expiry.
+            (End::Expired(at) | End::FieldsExpired(at), Some(newer)) => {
+                newer.stamp.millis() < at
+                    || value.is_replicated
+                        && (self.state().absences).was_absent(self.context.own, value.version, at)
+            }
+            (End::Evicted, _) | (_, None) => false,
+        };
         if !is_outdated {
             let events = events_of(value.end).iter().copied();
             self.publish_revision(&value.key, Some(Revision::ended(value.version)), events);
+        }
+    }
+
+    /// Closes the subscribers of an expiry that no quorum has confirmed.
+    pub fn lose_end(&self, value: EndedValue) {
+        let _write = self.resume_write(value.write);
+        self.lose_events(&value.key, events_of(value.end));
+    }
+
+    /// Records the nodes that miss writes now. `stall` is the duration for which this node has just been stalled.
+    pub(super) fn check_absences(&self, state: &mut State, stall: Option<Duration>) {
+        let (context, now) = (&self.context, self.now_millis());
+        state.absences.prune(now);
+        if !self.reports_expiries() {
+            return;
+        }
+        let members = self.members();
+        let mut is_cut_off = !members.is_empty();
+        for node in members {
+            match self.is_up(node) {
+                true => is_cut_off = false,
+                false => state.absences.note(node, now, now),
+            }
+        }
+        if is_cut_off || stall.is_some() {
+            let from = now.saturating_sub(stall.map_or(0, millis));
+            state.absences.note(context.own, from, now);
+        }
+        self.check_owners(state);
+    }
+
+    fn check_owners(&self, state: &mut State) {
+        if !Arc::ptr_eq(&state.snapshot, &self.context.map.snapshot.load()) {
+            state.absences.note_reconfiguration(self.now_millis());
         }
     }
 
@@ -167,7 +219,7 @@ impl Notifications {
         events: impl IntoIterator<Item = Event>,
     ) {
         let flags = self.event_flags();
-        let revision = revision.filter(|_| flags.includes_writes());
+        let revision = revision.filter(|it| it.has_ended || flags.includes_writes());
         for (channel, message) in events
             .into_iter()
             .flat_map(|event| messages(flags, key, event))
@@ -190,21 +242,41 @@ impl Notifications {
         }
     }
 
-    /// Queues a value for [`Self::ended_values`], if this node is its first reachable owner and a client may have subscribed.
+    /// Queues a value for [`Self::ended_values`], if this node must report it and a client may have subscribed.
     pub(super) fn note_ended(&self, key: &[u8], version: Version, end: End) {
-        let (own, key) = (self.context.own, Key::new(Bytes::copy_from_slice(key)));
-        let first = self
-            .context
-            .map
-            .snapshot
-            .of_key(&key)
-            .and_then(|(_, configuration)| {
-                configuration
-                    .owners()
-                    .iter()
-                    .map(|it| it.node_id)
-                    .find(|it| *it == own || !self.is_down(*it))
-            });
+        let key = Key::new(Bytes::copy_from_slice(key));
+        if let Some(skipped) = self.queue_end((key, version, end)) {
+            self.state().skipped_ends.push(skipped, self.now_millis());
+        }
+    }
+
+    /// Reports the skipped expiries whose earlier owners have turned out to be absent. Call this without the lock.
+    pub(super) fn check_skipped_ends(&self) {
+        let due = self.state().skipped_ends.take_due(self.now_millis());
+        for skipped in due {
+            self.queue_end(skipped);
+        }
+    }
+
+    fn now_millis(&self) -> u64 {
+        let context = &self.context;
+        context.hybrid.now(context.clock.wall_millis()).millis()
+    }
+
+    /// Returns an expiry that a client may have subscribed to, if this node leaves it to an earlier owner.
+    fn queue_end(&self, (key, version, end): SkippedEnd) -> Option<SkippedEnd> {
+        let own = self.context.own;
+        let (_, configuration) = self.context.map.snapshot.of_key(&key)?;
+        let owners = || configuration.owners().iter().map(|it| it.node_id);
+        let is_first = owners().find(|it| *it == own || !self.is_down(*it)) == Some(own);
+        let is_backup = || {
+            let state = &mut *self.state();
+            self.check_owners(state);
+            let earlier = owners().take_while(|it| *it != own);
+            // Members of release 1.0.0 would deliver both reports.
+            state.absences.needs_report(earlier, version)
+                && Feature::Safeguards.is_supported_by_all(&self.context.view.borrow())
+        };
         let is_wanted = |(channel, _): (Topic, Bytes)| {
             let state = &mut *self.state();
             let now = self.begin_message(state);
@@ -213,12 +285,16 @@ impl Notifications {
         };
         let has_subscribers =
             |event: &Event| messages(self.event_flags(), &key, event).any(is_wanted);
-        if first != Some(own) || !events_of(end).iter().any(has_subscribers) {
-            return;
+        if !is_first && end == End::Evicted || !events_of(end).iter().any(has_subscribers) {
+            return None;
+        }
+        if !is_first && !is_backup() {
+            return Some((key, version, end));
         }
         let (queue, bytes) = &mut *lock(&self.events.ended);
         if *bytes >= ENDED_BYTES_MAX {
-            return self.lose_events(&key, events_of(end));
+            self.lose_events(&key, events_of(end));
+            return None;
         }
         let write = self
             .state()
@@ -229,10 +305,12 @@ impl Notifications {
             version,
             end,
             write,
+            is_replicated: owners().any(|it| it != own),
         };
         *bytes += value.bytes();
         queue.push_back(value);
         self.events.has_ended.notify_one();
+        None
     }
 
     /// Closes the subscribers of events that this node cannot publish.
@@ -251,7 +329,8 @@ impl Notifications {
         }
     }
 
-    /// Waits for ended values, and removes up to `count` of them. The caller passes each to [`Self::publish_end`].
+    /// Waits for ended values, and removes up to `count` of them. The caller passes each to [`Self::publish_end`]
+    /// or [`Self::lose_end`].
     pub async fn ended_values(&self, count: usize) -> Vec<EndedValue> {
         loop {
             {

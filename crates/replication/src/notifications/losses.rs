@@ -74,7 +74,7 @@ impl Notifications {
             if state.subscriptions.len() == 0 {
                 peer.publisher.note_no_subscribers(now);
             } else if has_stalled {
-                peer.publisher.note_own_stall();
+                peer.publisher.note_own_stall(now);
             }
             let has_ended = has_left || self.context.transport.has_ended(*node);
             let loss = if has_ended && peer.is_failing {

@@ -31,6 +31,8 @@ pub(super) struct Publisher {
     /// Whether `contact` is that of a call.
     has_answered: bool,
     is_behind: bool,
+    /// When the last stall of this node ended. An earlier call says nothing about the time of the stall.
+    stalled_until: Duration,
     refusals: u8,
     has_ended: bool,
     /// Since when gossip lists the peer as alive although `has_ended` is set.
@@ -53,8 +55,8 @@ impl Publisher {
     }
 
     /// This node has stalled, so the peer may have stopped waiting for it.
-    pub(super) const fn note_own_stall(&mut self) {
-        self.is_behind = true;
+    pub(super) const fn note_own_stall(&mut self, now: Duration) {
+        (self.is_behind, self.stalled_until) = (true, now);
     }
 
     /// Handles the process that a request or response names.
@@ -80,7 +82,7 @@ impl Publisher {
         *self = Self {
             process: self.process,
             has_answered: true,
-            is_behind,
+            is_behind: is_behind || called_at < self.stalled_until,
             ..Self::new(self.contact.max(called_at))
         };
     }
@@ -151,6 +153,14 @@ mod tests {
         );
         let checks = [69_000, 70_000, 200_000].map(|it| publisher.check_silence(false, at(it)));
         assert_eq!(checks, [None, Some(Loss::All), None]);
+    }
+
+    #[test]
+    fn an_answer_from_before_a_stall_does_not_cover_it() {
+        let mut publisher = answered(false);
+        publisher.note_own_stall(at(2200));
+        publisher.note_answer(at(1500), false);
+        assert_eq!(publisher.end(at(2500)), Some(Loss::All));
     }
 
     #[test]

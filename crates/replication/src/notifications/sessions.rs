@@ -59,10 +59,12 @@ impl Notifications {
         loop {
             let began = self.context.clock.monotonic();
             self.context.clock.tick(TICK).await;
-            let has_stalled =
-                self.context.clock.monotonic() > began + self.settings.peer_wait.max(TICK * 2);
+            let waited = self.context.clock.monotonic().saturating_sub(began);
+            let has_stalled = waited > self.settings.peer_wait.max(TICK * 2);
+            self.check_skipped_ends();
             let state = &mut *self.state();
             self.check_publishers(state, has_stalled);
+            self.check_absences(state, has_stalled.then_some(waited));
             self.check_peers(state);
             self.check_watches(state);
             self.check_barriers(state);
@@ -131,7 +133,7 @@ impl Notifications {
     }
 
     /// The other members that have not left. Those that are down may still have subscribers.
-    fn members(&self) -> Vec<NodeId> {
+    pub(super) fn members(&self) -> Vec<NodeId> {
         let view = Arc::clone(&self.context.view.borrow());
         let others = (view.members.iter())
             .filter(|it| !it.has_left())

@@ -8,7 +8,11 @@ use std::{
 use shard_cache_membership::identity::NodeId;
 
 use super::{
-    barrier_state::Barriers, keys::WatchedKeys, peer::Peer, prefixes::WatchedPrefixes,
+    barrier_state::Barriers,
+    expiries::{Absences, ReportedEnds, SkippedEnds},
+    keys::WatchedKeys,
+    peer::Peer,
+    prefixes::WatchedPrefixes,
     topics::Subscriptions,
 };
 use crate::{clock::Monotonic, context::NodeContext, ring::slot_snapshot::SlotSnapshot};
@@ -16,6 +20,9 @@ use crate::{clock::Monotonic, context::NodeContext, ring::slot_snapshot::SlotSna
 pub(super) struct State {
     pub(super) subscriptions: Subscriptions,
     pub(super) barriers: Barriers,
+    pub(super) absences: Absences,
+    pub(super) reported_ends: ReportedEnds,
+    pub(super) skipped_ends: SkippedEnds,
     pub(super) keys: WatchedKeys,
     pub(super) prefixes: WatchedPrefixes,
     /// The peers with which this node exchanges notices.
@@ -38,7 +45,13 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn new(context: &NodeContext, watched_keys_max: usize) -> Self {
+        let mut absences = Absences::default();
+        // A data directory lacks the writes since the last process.
+        absences.note(context.own, 0, context.clock.wall_millis());
         Self {
+            absences,
+            reported_ends: ReportedEnds::default(),
+            skipped_ends: SkippedEnds::default(),
             subscriptions: Subscriptions::default(),
             barriers: Barriers::default(),
             keys: WatchedKeys::new(watched_keys_max),
