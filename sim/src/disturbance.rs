@@ -27,6 +27,8 @@ pub(crate) struct Disturbance {
     faults: u32,
     /// Whether a node has lost its memory, and the slots have not been settled since: some owners may still lack data.
     has_lost: bool,
+    /// Time at which a fault last ended or a process was lost. Graceful shutdowns and starts do not count.
+    harmed: Option<Nanos>,
 }
 
 impl Disturbance {
@@ -36,7 +38,7 @@ impl Disturbance {
 
     pub(crate) fn lose(&mut self, now: Nanos) {
         self.change(now);
-        self.has_lost = true;
+        (self.has_lost, self.harmed) = (true, Some(now));
     }
 
     pub(crate) const fn settle(&mut self) {
@@ -51,10 +53,16 @@ impl Disturbance {
     /// caught up.
     pub(crate) fn end_fault(&mut self, now: Nanos, kind: FaultKind) {
         self.faults = self.faults.saturating_sub(1);
+        self.harmed = Some(now);
         self.change(match kind {
             FaultKind::ClockJump | FaultKind::Setback => now + nanos(CLOCKS_AGREE),
             _ => now,
         });
+    }
+
+    /// Whether a fault has been active or a process was lost since this time.
+    pub(crate) fn has_harmed_since(self, time: Nanos) -> bool {
+        self.faults > 0 || self.harmed >= Some(time)
     }
 
     pub(crate) fn is_over(self, now: Nanos) -> bool {

@@ -28,9 +28,15 @@ use tokio::sync::oneshot;
 use self::{
     judge::{EXPIRY_BOUND, KeyLog},
     readers::Mode,
-    timeline::{FAULT_BOUND, Timeline},
+    timeline::{FAULT_BOUND, SILENCE, Timeline},
 };
-use crate::{cluster::Cluster, keyspace::is_ample, options::option_rng, task, world::Nanos};
+use crate::{
+    cluster::Cluster,
+    keyspace::is_ample,
+    options::option_rng,
+    task,
+    world::{Nanos, nanos},
+};
 
 const KEYS: usize = 12;
 /// Prefix of the names of the keys that readers copy.
@@ -131,6 +137,16 @@ fn key_name(key: usize) -> String {
 impl Workload {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether a fault or a lost process can concern a subscription that began at this time. A graceful restart cannot.
+    fn may_lose_messages(&self, began: Nanos) -> bool {
+        let since = began.saturating_sub(nanos(SILENCE + FAULT_BOUND));
+        let disturbance = *self.cluster.disturbance();
+        let nodes = 0..self.cluster.options().topology.nodes;
+        // A lost process can stay silent, or return, at any later time.
+        let is_any_stopped = nodes.into_iter().any(|it| self.cluster.redis(it).is_none());
+        disturbance.has_harmed_since(since) || is_any_stopped && disturbance.has_harmed_since(0)
     }
 
     fn is_writing(&self) -> bool {

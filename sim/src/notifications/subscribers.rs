@@ -2,9 +2,11 @@
 //!
 //! - A subscriber receives the messages of one publisher in order, and at most once.
 //! - It receives each acknowledged message that was published after its subscription was confirmed, or its node closes it.
+//! - If it has subscribed while the cluster was calm, its node closes it only after a fault, and not for a graceful restart.
 //!
-//! If the publisher's process has ended, its last messages are excused, because the subscriber's node may not have learned yet
-//! that they were late. So are all its messages if none has arrived, because that node may never have known it.
+//! If the publisher's process has ended and a fault has followed the start of its connection, its last messages are excused. The
+//! subscriber's node may not have learned yet that they were late. So are all its messages if none has arrived, because that node
+//! may never have known it.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,6 +20,7 @@ use rand::rngs::SmallRng;
 use super::{
     Workload,
     connection::{Connection, any_node, number_of},
+    timeline::FAULT_BOUND,
 };
 use crate::{
     cluster::lock,
@@ -131,6 +134,7 @@ async fn receive(
     };
     connection.ask(&command).await?;
     let (since, node) = (world.now(), connection.node);
+    let was_calm = cluster.disturbance().is_over_for(FAULT_BOUND, since);
     let subscriber = format!("a client of node-{node} with {command} since {since} ns");
     let (mut received, mut latest, mut deadline) = (BTreeSet::new(), BTreeMap::new(), None);
     loop {
@@ -146,7 +150,8 @@ async fn receive(
         }
         if connection.has_missed_messages() {
             cluster.count_path("subscriber closed", 1);
-            return None;
+            let is_needless = was_calm && !workload.may_lose_messages(since);
+            return is_needless.then(|| format!("{subscriber} was closed without a fault"));
         }
         if !connection.is_open() {
             return None;
@@ -174,7 +179,10 @@ fn first_missed(
         let (node, life) = message.process;
         let has_ended = cluster.world().life(HostId(node)) != life || cluster.redis(node).is_none();
         let is_last = message.sent_at + nanos(LAST_MESSAGES) >= last_sent[&message.process];
-        has_ended && (is_last || !heard.contains(&message.process))
+        let connected_at = messages[message.connection].sent_at;
+        let is_harmed = (cluster.disturbance())
+            .has_harmed_since(connected_at.saturating_sub(nanos(FAULT_BOUND)));
+        has_ended && is_harmed && (is_last || !heard.contains(&message.process))
     };
     let (index, message) = messages.iter().enumerate().find(|(index, it)| {
         let is_due = it.channel == channel && it.is_acknowledged && it.sent_at > since;

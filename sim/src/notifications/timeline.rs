@@ -11,6 +11,8 @@ pub(super) const CALM_BOUND: Duration = Duration::from_millis(400);
 /// Time limit for an invalidation at all other times, not counting pauses of the client's node. A node detects a lost
 /// peer with a heartbeat every 0.5 s, which times out after 5 s.
 pub(super) const FAULT_BOUND: Duration = Duration::from_secs(8);
+/// A node closes its subscribers if a peer has been silent for this long.
+pub(super) const SILENCE: Duration = Duration::from_secs(60);
 /// Time between two samples.
 const INTERVAL: Duration = Duration::from_millis(50);
 
@@ -19,6 +21,8 @@ pub(super) struct Sample {
     pub(super) is_calm: bool,
     /// One bit for each node, which is set if the node is paused.
     pub(super) paused: u64,
+    /// Whether a node has stopped or is stopping, or has restarted since the previous sample.
+    has_ended_process: bool,
 }
 
 pub(super) struct Timeline {
@@ -30,11 +34,20 @@ pub(super) struct Timeline {
 /// Takes samples as long as readers run.
 pub(super) async fn record(workload: Workload) {
     let (cluster, world) = (&workload.cluster, workload.cluster.world());
+    let nodes = || 0..cluster.options().topology.nodes;
+    let restarts = || {
+        nodes()
+            .map(|it| world.life(HostId(it)).saturating_sub(1))
+            .sum::<u32>()
+    };
+    let mut restarted = restarts();
     while workload.is_reading() {
-        let nodes = 0..cluster.options().topology.nodes;
-        let paused = nodes.filter(|node| world.is_paused(HostId(*node)));
+        let is_stopped = |node| world.life(HostId(node)) > 0 && cluster.redis(node).is_none();
+        let has_restarted = std::mem::replace(&mut restarted, restarts()) != restarted;
+        let paused = nodes().filter(|node| world.is_paused(HostId(*node)));
         let sample = Sample {
             paused: paused.map(|node| 1 << node).sum(),
+            has_ended_process: has_restarted || nodes().any(is_stopped),
             is_calm: cluster.disturbance().is_over_for(FAULT_BOUND, world.now()),
         };
         workload.state().timeline.samples.push(sample);
@@ -65,6 +78,10 @@ impl Timeline {
         self.between(from, to).all(|sample| sample.is_calm)
     }
 
+    pub(super) fn has_ended_process(&self, from: Nanos, to: Nanos) -> bool {
+        self.between(from, to).any(|it| it.has_ended_process)
+    }
+
     fn between(&self, from: Nanos, to: Nanos) -> impl Iterator<Item = &Sample> {
         let place =
             |time: Nanos| time.saturating_sub(self.start).div_ceil(nanos(INTERVAL)) as usize;
@@ -85,6 +102,7 @@ mod tests {
         timeline.samples.extend((0..600).map(|place| Sample {
             is_calm: place >= 400,
             paused: if place < 400 { 0b10 } else { 0 },
+            has_ended_process: false,
         }));
         assert!(!timeline.is_overdue(0, 0, 7 * SECOND));
         assert!(timeline.is_overdue(0, 0, 9 * SECOND));

@@ -3,7 +3,7 @@
 //! - A subscriber receives the messages of one publisher in order, and at most once.
 //! - While the cluster is calm, no message is lost, and a push wakes a client that waits in BLPOP.
 //! - In runs that judge G13, this also holds during faults of other nodes, within [`WAIT_MAX`].
-//! - A node may close a subscriber only after a process has ended, or after a fault of [`SILENCE`].
+//! - A node may close such a subscriber only if a process has recently ended during a fault, or after a fault of [`SILENCE`].
 
 use std::time::Duration;
 
@@ -14,14 +14,14 @@ use shard_cache_node::config::SyncPolicy;
 use super::{
     Workload,
     connection::{Connection, any_node, number_of},
-    timeline::CALM_BOUND,
+    timeline::{CALM_BOUND, FAULT_BOUND, SILENCE},
 };
 use crate::{
     keyspace::is_ample,
     masking::WAIT_MAX,
     plan::millis,
     redis_reply::Reply,
-    world::{HostId, Nanos, nanos},
+    world::{Nanos, nanos},
 };
 
 /// Number of messages on each channel.
@@ -30,9 +30,6 @@ const MESSAGES: i64 = 8;
 const POP_TIMEOUT: Duration = Duration::from_secs(2);
 /// With `sync: batch`, a pop waits for several syncs, each of which can take 300 ms.
 const SYNCED_POP_BOUND: Duration = Duration::from_millis(1500);
-
-/// A node closes its subscribers if a peer has been silent for this long.
-const SILENCE: Duration = Duration::from_secs(60);
 
 /// Alternates between both checks as long as the workload writes. Each round uses a new channel and a new list.
 pub(super) async fn run(workload: Workload) {
@@ -70,11 +67,14 @@ fn are_healthy(workload: &Workload, clients: [&Connection; 2], began: Nanos) -> 
 
 /// Whether a node may have reason to close a subscriber that has connected at the time `began`.
 fn may_close(workload: &Workload, began: Nanos) -> bool {
-    let (cluster, world) = (&workload.cluster, workload.cluster.world());
-    let has_ended = |node| world.life(HostId(node)) > 1 || cluster.redis(node).is_none();
-    let [from, to] = [began, world.now()].map(|it| it.saturating_sub(nanos(SILENCE)));
-    (0..cluster.options().topology.nodes).any(has_ended)
-        || !(workload.state().timeline).is_calm(from, to + nanos(WAIT_MAX) * 2)
+    let now = workload.cluster.world().now();
+    let [from, to] = [began, now].map(|it| it.saturating_sub(nanos(SILENCE)));
+    let is_harmed = workload.may_lose_messages(began);
+    let timeline = &workload.state().timeline;
+    let since = from.saturating_sub(nanos(FAULT_BOUND));
+    is_harmed
+        && (timeline.has_ended_process(since, now)
+            || !timeline.is_calm(from, to + nanos(WAIT_MAX) * 2))
 }
 
 /// Publishes the numbers from 0 on a channel. Returns `None` if a command has failed.
