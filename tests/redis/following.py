@@ -185,8 +185,9 @@ def a_source_that_restarts_with_some_keys(target: Target, server: servers.Redis)
                 populate(source, 100)
                 follower = stack.enter_context(following(target, url(source).replace("//", f"//{credentials}")))
                 follower.expect(IN_SYNC)
-            process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0], "--save", "",
-                                        "--dbfilename", "some.rdb", *user], cwd=target.folder, stdout=subprocess.DEVNULL)
+            process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0],
+                                        "--save", "", "--dbfilename", "some.rdb", *user],
+                                       cwd=target.folder, stdout=subprocess.DEVNULL)
             stack.callback(servers.end, process)
             if saved < 100:
                 assert f"it lacks {100 - saved}," in follower.ends(1)
