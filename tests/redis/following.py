@@ -223,7 +223,8 @@ def skipped_keys(target: Target, server: servers.Redis) -> None:
 
 
 def the_order_of_eviction_stays(target: Target, server: servers.Redis) -> None:
-    with server.running("--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0") as source, connect(source) as connection:
+    flags = ["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0"]
+    with server.running(*flags) as source, connect(source) as connection:
         populate(source, 1)
         before = call(connection, "OBJECT", "FREQ", "key:0")
         target.run("import", url(source))
@@ -372,8 +373,8 @@ def checks(target: Target, peers: dict[str, servers.Redis], keys: int, rate: int
         yield f"all kinds of changes in {name}", functools.partial(all_kinds_of_changes, target, server)
     for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import,
                   a_source_that_restarts_empty, a_source_that_restarts_with_some_keys, keys_of_another_team, skipped_keys,
-                  the_order_of_eviction_stays, a_replica_whose_replication_stalls, a_pipeline_that_arrives_late, cluster_ports,
-                  a_sentinel_failover, a_cluster_that_moves_slots):
+                  the_order_of_eviction_stays, a_replica_whose_replication_stalls, a_pipeline_that_arrives_late,
+                  cluster_ports, a_sentinel_failover, a_cluster_that_moves_slots):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "under load", functools.partial(under_load, target, peers["redis"], keys, rate)
 

@@ -3,9 +3,9 @@
 
     moments.py [--binary PATH] [--only PATTERN] [--keys N] [--rate N] [--jobs N]
 
-Clients move amounts between random ones of N keys, in --rate transactions per second. Others move --jobs jobs between two lists,
-and raise two counters in order. Each check prints the duration, the slowest write, and the memory. It needs an optimised binary.
-Exits with code 77 if Redis is not available. The last line is "N passed, M failed".
+Clients move amounts between random ones of N keys, in --rate transactions per second. Others move --jobs jobs between
+two lists, and raise two counters in order. Each check prints the duration, the slowest write, and the memory. It needs an
+optimised binary. Exits with code 77 if Redis is not available. The last line is "N passed, M failed".
 """
 
 import argparse
@@ -79,7 +79,8 @@ def check_file(server: servers.Redis, folder: str, options: argparse.Namespace, 
         assert counter_min <= second <= first <= second + 1, (counter_min, first, second)
 
 
-def back_up(server: servers.Redis, options: argparse.Namespace, count: int, key_hash: str, event: Event | None = None) -> None:
+def back_up(server: servers.Redis, options: argparse.Namespace, count: int, key_hash: str,
+            event: Event | None = None) -> None:
     flags = [f"--min-members={count}", f"--set=cluster.key_hash={key_hash}", "--set=server.limits.cpu_threshold=1",
              "--set=server.limits.request_timeout=10s", "--set=server.cache.max_memory=1GiB"]
     with launcher.nodes(options.binary, *[flags] * count) as nodes, tempfile.TemporaryDirectory() as folder:
@@ -89,13 +90,15 @@ def back_up(server: servers.Redis, options: argparse.Namespace, count: int, key_
             populate(source, options.keys)
             for first in range(0, options.jobs, 1000):
                 call(connection, "RPUSH", "waiting", *(b"%0100d" % it for it in range(first, first + 1000)))
-            subprocess.run([options.binary, "import", "redis://{}:{}".format(*source), endpoint], check=True, capture_output=True)
+            subprocess.run([options.binary, "import", "redis://{}:{}".format(*source), endpoint], check=True,
+                           capture_output=True)
         with contextlib.ExitStack() as stack:
             load = Load(stack, nodes, options)
             until("the load", lambda: load.counter > 10 and sum(load.counts) > options.rate)
             before, peaks, peak = [memory_bytes(it.process.pid) for it in nodes], [0] * count, 0
             began, transactions, counter_min, load.slowest = time.monotonic(), sum(load.counts), load.counter - 1, 0
-            with subprocess.Popen([options.binary, "backup", f"{folder}/dump.rdb", endpoint], stdout=subprocess.DEVNULL) as backup:
+            command = [options.binary, "backup", f"{folder}/dump.rdb", endpoint]
+            with subprocess.Popen(command, stdout=subprocess.DEVNULL) as backup:
                 if event:
                     until("the scan", lambda: any(it.stat().st_size for it in pathlib.Path(folder).iterdir()), pause=0.001)
                     event(backup, nodes)
