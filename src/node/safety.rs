@@ -9,7 +9,8 @@
 //! respond, or reports a problem of its own.
 //!
 //! Several nodes can stop together if, in addition, each slot keeps enough owners. The remaining nodes also need
-//! [`room`] for the entries that they may not evict.
+//! [`room`] for the entries that they may not evict. They must also have received the writes that they have missed, because
+//! the mark of an owner that evicts would turn such a write into a miss.
 
 mod room;
 
@@ -91,6 +92,14 @@ pub(super) fn reasons_against_group(
         }
     }
     reasons.extend(unknown.iter().map(|it| format!("{it} is not a member")));
+    let reports = nodes.iter().filter_map(|it| it.report.as_ref());
+    let catching_up = BTreeSet::from_iter(reports.flat_map(|it| &it.catching_up));
+    let members = nodes.iter().filter_map(|it| it.member.as_ref());
+    let remaining = members.filter(|it| !stopping.contains(&NodeId(it.node_id)));
+    let behind = remaining.filter(|it| catching_up.contains(&it.node_id));
+    reasons.extend(
+        behind.map(|it| format!("{} is still receiving writes that it has missed", it.name)),
+    );
     if stopping.len() > 1
         && let slots @ 1.. = slots_at_risk(&stopping, ring, quorums)
     {
@@ -199,9 +208,7 @@ mod tests {
         );
     }
 
-    #[test]
-    fn only_the_hints_of_stopping_nodes_are_a_reason() {
-        let nodes = ["n1", "n2"].map(|name| node(name, |report| report.hints_pending = 2));
+    fn reasons_against_n2(nodes: &[pb::NodeStatus]) -> Vec<String> {
         let shape = Shape {
             slots: 1,
             replication_factor: 3,
@@ -212,8 +219,25 @@ mod tests {
             write_quorum: 2,
         };
         let ring = Ring::build(shape, bootstrap, Vec::new());
-        let reasons = reasons_against_group(&["n2".to_owned()], &nodes, &ring, quorums);
-        assert_eq!(reasons, ["n2 has 2 undelivered hints"]);
+        reasons_against_group(&["n2".to_owned()], nodes, &ring, quorums)
+    }
+
+    #[test]
+    fn hints_for_absent_members_are_a_reason_only_at_stopping_nodes() {
+        let nodes = ["n1", "n2"].map(|name| node(name, |report| report.hints_pending = 2));
+        assert_eq!(reasons_against_n2(&nodes), ["n2 has 2 undelivered hints"]);
+    }
+
+    #[test]
+    fn a_remaining_node_that_catches_up_is_a_reason() {
+        let mut nodes = ["n1", "n2", "n3"].map(|name| node(name, |it| it.catching_up = vec![2, 3]));
+        for (id, node) in (1..).zip(&mut nodes) {
+            node.member.as_mut().unwrap().node_id = id;
+        }
+        assert_eq!(
+            reasons_against_n2(&nodes),
+            ["n3 is still receiving writes that it has missed"]
+        );
     }
 
     #[test]

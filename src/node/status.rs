@@ -112,6 +112,20 @@ impl NodeStatus {
         transport.reach(node_id) == LinkState::Down && !transport.is_connecting(node_id)
     }
 
+    /// The ids of the members that wait for this node's hints, and its own id while it repairs slots whose hints were dropped.
+    fn catching_up(&self) -> Vec<u64> {
+        let NodeContext {
+            own,
+            map,
+            transport,
+            ..
+        } = &self.context;
+        let targets = self.hints.targets_or_marked().into_iter();
+        let reachable = targets.filter(|it| transport.reach(*it) == LinkState::Up);
+        let repairing = map.to_repair.is_pending().then_some(*own);
+        reachable.chain(repairing).map(|it| it.0).collect()
+    }
+
     fn uptime(&self) -> Duration {
         self.context.clock.monotonic().saturating_sub(self.started)
     }
@@ -246,6 +260,7 @@ impl ClusterQueries for NodeStatus {
             memory_bytes: stats.memory_bytes as u64,
             memory_limit_bytes: self.memory_limit_bytes,
             hints_pending: hints.iter().map(|target| target.pending as u64).sum(),
+            catching_up: self.catching_up(),
             members_alive: health.members_alive,
             view_hash: format!("{:016x}", view_hash(&view)),
             ring_hash: health.ring_hash_text(),

@@ -99,15 +99,22 @@ impl MemberNames {
 /// A set of slots that any component can add to and one component processes. Clones share the set.
 #[derive(Clone, Default)]
 pub struct MarkedSlots {
-    slots: Arc<Mutex<SlotSet>>,
+    marks: Arc<Mutex<Marks>>,
     /// Notified when slots have been added.
     pub marked: Arc<Notify>,
+}
+
+#[derive(Default)]
+struct Marks {
+    slots: SlotSet,
+    /// Whether slots have been taken, and are not finished.
+    is_in_progress: bool,
 }
 
 impl MarkedSlots {
     pub fn mark(&self, slots: impl IntoIterator<Item = Slot>) {
         let has_more = {
-            let mut held = lock(&self.slots);
+            let held = &mut lock(&self.marks).slots;
             let before = held.len();
             held.extend(slots);
             held.len() > before
@@ -117,10 +124,23 @@ impl MarkedSlots {
         }
     }
 
-    /// Removes and returns all slots.
+    /// Removes and returns all slots. They stay pending until [`Self::finish`].
     #[must_use]
     pub fn take(&self) -> SlotSet {
-        std::mem::take(&mut *lock(&self.slots))
+        let mut marks = lock(&self.marks);
+        marks.is_in_progress |= !marks.slots.is_empty();
+        std::mem::take(&mut marks.slots)
+    }
+
+    /// Reports that all slots taken so far are processed.
+    pub fn finish(&self) {
+        lock(&self.marks).is_in_progress = false;
+    }
+
+    #[must_use]
+    pub fn is_pending(&self) -> bool {
+        let marks = lock(&self.marks);
+        marks.is_in_progress || !marks.slots.is_empty()
     }
 }
 

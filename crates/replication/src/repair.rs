@@ -74,6 +74,8 @@ pub struct Repair {
     /// For each peer, the slots with records that this node refused because their timestamps are too far ahead of the
     /// local clock, and when to compare them again.
     refused: BTreeMap<RingMember, (SlotSet, Monotonic)>,
+    /// The reachable peers with which a comparison of marked slots has failed, and none has succeeded since.
+    failed: BTreeSet<RingMember>,
     /// The slot at which the last comparison with a peer failed.
     resume_at: BTreeMap<RingMember, Slot>,
     /// Hash of the ring at the last check.
@@ -107,6 +109,7 @@ impl Repair {
             rng,
             due: BTreeMap::new(),
             refused: BTreeMap::new(),
+            failed: BTreeSet::new(),
             resume_at: BTreeMap::new(),
             ring: 0,
             known_differences: BTreeMap::new(),
@@ -141,8 +144,11 @@ impl Repair {
         if !marked.is_empty() {
             self.context.map.backlog.begin_epoch();
             for peer in self.due.keys().copied().collect::<Vec<_>>() {
-                // The result is ignored. If this comparison fails, the next regular one finds the differences.
-                let _complete = self.compare(peer, Some(&marked)).await;
+                if !self.compare(peer, Some(&marked)).await {
+                    self.failed.insert(peer);
+                    let retry = self.context.clock.monotonic() + RETRY_DELAY;
+                    (self.due.entry(peer)).and_modify(|due| *due = retry.min(*due));
+                }
             }
         }
         let again = self.refused.iter().filter(|(_, (_, at))| *at <= now);
@@ -159,6 +165,7 @@ impl Repair {
             let epoch = (backlog.is_kept() && self.slots.is_settled()).then(|| backlog.epoch());
             let is_complete = self.compare(peer, None).await;
             if is_complete {
+                self.failed.remove(&peer);
                 let has_all = self.slots.is_settled() && !self.refused.contains_key(&peer);
                 if let Some(epoch) = epoch.filter(|_| has_all) {
                     self.context.map.backlog.note_compared(peer, epoch);
@@ -172,6 +179,9 @@ impl Repair {
             };
             let next = self.context.clock.monotonic() + pause;
             self.due.insert(peer, next);
+        }
+        if self.failed.is_empty() {
+            self.context.map.to_repair.finish();
         }
     }
 
@@ -212,6 +222,7 @@ impl Repair {
         };
         self.due.retain(|peer, _| reached.contains(peer));
         self.refused.retain(|peer, _| reached.contains(peer));
+        self.failed.retain(|peer| reached.contains(peer));
         self.known_differences
             .retain(|(peer, _), _| reached.contains(peer));
         let ring = self.context.map.ring.load();

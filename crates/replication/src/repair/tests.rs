@@ -149,6 +149,26 @@ async fn marked_slots_are_compared_at_once_and_failures_are_retried() {
 }
 
 #[tokio::test]
+async fn marked_slots_are_pending_until_they_are_compared_with_all_peers() {
+    let world = TestCluster::default();
+    let mut repair = repair(&world);
+    run_for(&world, &mut repair, Duration::from_secs(10)).await;
+    let marked = &world.context.map.to_repair;
+    assert!(!marked.is_pending());
+    let missed = key("missed");
+    (world.peers.store(PEER)).merge(&missed, record(Duration::ZERO), 0);
+    world.peers.set_broken(&[PEER]);
+    marked.mark([missed.slot(16)]);
+    assert!(marked.is_pending());
+    repair.run_once().await;
+    assert!(marked.is_pending());
+    world.peers.set_broken(&[]);
+    run_for(&world, &mut repair, RETRY_DELAY + Duration::from_secs(2)).await;
+    assert!(world.peers.holds(OWN, "missed"));
+    assert!(!marked.is_pending());
+}
+
+#[tokio::test]
 async fn a_completed_comparison_is_reported_to_the_peer() {
     let world = TestCluster::default();
     let peer = world.peers.store(PEER);
