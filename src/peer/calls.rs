@@ -211,7 +211,10 @@ impl PeerParts {
         let survey = surveys::decode(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let epoch = self.wal.epoch();
-        let result = self.replica.survey(&survey, self.clock.now());
+        let mut result = self.replica.survey(&survey, self.clock.now());
+        if let SurveyKind::Lagging(until) = survey.subject {
+            (result.lagging).extend(self.coordinator.lagging_owners(until));
+        }
         let result = self.wal.write(result);
         if matches!(survey.subject, SurveyKind::Flush(_)) {
             self.wal.try_sync().await.map_err(unavailable)?;

@@ -1,6 +1,8 @@
 //! A survey is a query about many slots of one node, and returns one result for all of them. Scans, key counts,
 //! flushes and seals use surveys. This module has only the data types, which `keyspace`, the transport and the replica share.
 
+use shard_cache_membership::identity::NodeId;
+
 use crate::{
     key::{Database, Slot},
     ring::{SlotConfiguration, slot::Vote},
@@ -33,6 +35,8 @@ pub enum SurveyKind {
     Seal(Version),
     /// Reports the access counts of popular values. This survey lists no slots, because its result counts in no quorum.
     Popular(Vec<AccessCount>),
+    /// Requests the owners that may lack a write that the node has coordinated up to this time. This survey lists no slots.
+    Lagging(Stamp),
     /// Uses the journal with this id. This survey lists no slots. Its result has a [page](crate::store::JournalPage) in `keys`,
     /// and the number of that page in `count`, which is 0 without the journal.
     Journal(u64, JournalStep),
@@ -75,4 +79,6 @@ pub struct SurveyResult {
     pub flushed: Vec<(Database, Version)>,
     /// After a report, the indexes of the popular values that the node should have and lacks.
     pub lacking: Vec<(u32, Lacking)>,
+    /// The answer to [`SurveyKind::Lagging`].
+    pub lagging: Vec<NodeId>,
 }

@@ -1604,7 +1604,10 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12, 13")]
+    #[prost(
+        oneof = "survey_request::Subject",
+        tags = "7, 8, 9, 10, 11, 12, 14, 13"
+    )]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
@@ -1700,6 +1703,9 @@ pub mod survey_request {
         /// Apply this flush before promising a ballot above its version. The flush itself follows. Since protocol 21.
         #[prost(message, tag = "12")]
         AnnouncedFlush(Flush),
+        /// Return the nodes that may lack a write that the receiver has coordinated up to this timestamp. Since protocol 21.
+        #[prost(fixed64, tag = "14")]
+        LaggingUntil(u64),
         /// Use the journal of a backup. The request lists no slots. Since protocol 21.
         #[prost(message, tag = "13")]
         Journal(Journal),
@@ -1746,6 +1752,9 @@ pub struct SurveyResponse {
     pub lacks_value: ::prost::alloc::vec::Vec<u32>,
     #[prost(uint32, repeated, tag = "14")]
     pub lacks_ghost: ::prost::alloc::vec::Vec<u32>,
+    /// For `lagging_until`: the node ids.
+    #[prost(fixed64, repeated, tag = "15")]
+    pub lagging: ::prost::alloc::vec::Vec<u64>,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

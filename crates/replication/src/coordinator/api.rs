@@ -174,7 +174,7 @@ impl Coordinator {
     }
 
     /// The owners that may lack a write that this node has coordinated up to `until`.
-    pub(crate) fn lagging_owners(&self, until: Stamp) -> BTreeSet<NodeId> {
+    pub fn lagging_owners(&self, until: Stamp) -> BTreeSet<NodeId> {
         self.context.in_flight.lagging_owners(until)
     }
 

@@ -1,10 +1,12 @@
 //! Counts the owners that have stored earlier writes. Writes keep no state for this.
 //!
-//! An owner counts if it is full and answers a query, and if this node has had neither an unconfirmed earlier write nor a
-//! hint for it. It still counts if it has evicted the value since.
+//! An owner counts if it is full and answers a query, and if no reachable member has had an unconfirmed earlier write or a
+//! hint for it. All members matter, because an executor or a sequencer coordinates the writes that this node forwards. An
+//! owner still counts if it has evicted the value since.
 
 use std::{collections::BTreeSet, time::Duration};
 
+use futures_util::future::join_all;
 use shard_cache_membership::identity::NodeId;
 
 use super::{
@@ -14,8 +16,10 @@ use super::{
 };
 use crate::{
     key::{Key, Slot},
-    survey::SurveyKind,
+    ring::RingMember,
+    survey::{Survey, SurveyKind},
     transport::LinkState,
+    version::Stamp,
 };
 
 /// The pause after the first query. It doubles up to `PAUSE_MAX`.
@@ -44,7 +48,7 @@ impl Keyspace {
     /// `is_enough` accepts the result. The future can be dropped at any time.
     pub async fn await_copies(&self, mut is_enough: impl FnMut(Copies) -> bool) {
         let clock = &self.context.clock;
-        let until = self.context.hybrid.now(clock.wall_millis());
+        let mut until = None;
         let (mut pause, mut timeout) = (PAUSE, TIMEOUT);
         let mut caught_up = BTreeSet::new();
         loop {
@@ -54,7 +58,10 @@ impl Keyspace {
                 let deadline = clock.monotonic() + timeout;
                 self.query(&mut tally, Recipients::All, &SurveyKind::Clock, deadline)
                     .await;
-                let lagging = self.coordinator.lagging_owners(until);
+                // The first query has advanced the hybrid clock to the versions that other nodes have chosen.
+                let until =
+                    *until.get_or_insert_with(|| self.context.hybrid.now(clock.wall_millis()));
+                let lagging = self.lagging_owners(&tally, until, timeout).await;
                 let answered = tally.answered.iter().map(|it| it.node_id);
                 caught_up.extend(answered.filter(|it| !lagging.contains(it)));
                 if is_enough(self.copies_in(&tally, &caught_up)) {
@@ -64,6 +71,39 @@ impl Keyspace {
             clock.sleep(pause).await;
             (pause, timeout) = (PAUSE_MAX.min(pause * 2), TIMEOUT_MAX.min(timeout * 2));
         }
+    }
+
+    /// The owners that may lack a write up to `until`, according to the members that answer within the timeout. Skips the
+    /// owners that have not answered in `tally`.
+    async fn lagging_owners(
+        &self,
+        tally: &Tally,
+        until: Stamp,
+        timeout: Duration,
+    ) -> BTreeSet<NodeId> {
+        let context = &self.context;
+        let is_asked = |member: &RingMember| {
+            let is_owner = || tally.slots.iter().any(|it| it.configuration.names(*member));
+            member.node_id != context.own
+                && context.transport.reach(member.node_id) == LinkState::Up
+                && (tally.answered.contains(member) || !is_owner())
+        };
+        let members = Vec::from_iter(context.view.borrow().present().map(RingMember::of));
+        let ask = |member| async move {
+            let survey = Survey {
+                slots: Vec::new(),
+                subject: SurveyKind::Lagging(until),
+            };
+            tokio::select! {
+                biased;
+                result = context.transport.survey(member, survey) => result.ok(),
+                () = context.clock.sleep(timeout) => None,
+            }
+        };
+        let results = join_all(members.into_iter().filter(is_asked).map(ask)).await;
+        let mut lagging = self.coordinator.lagging_owners(until);
+        lagging.extend(results.into_iter().flatten().flat_map(|it| it.lagging));
+        lagging
     }
 
     fn copies_in(&self, tally: &Tally, caught_up: &BTreeSet<NodeId>) -> Copies {

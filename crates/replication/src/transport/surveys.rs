@@ -4,6 +4,7 @@
 //! quorum: whether the owner is full, and which earlier configuration it carries. A message lists each distinct
 //! configuration or vote once, and slots refer to it by its position.
 
+use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer::{
     self,
     survey_request::{Flush, Journal, Keys, Subject as WireSubject, journal::Step},
@@ -58,6 +59,7 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
             flushed: encode_flushed(flushed),
         })),
         SurveyKind::Seal(version) => Some(WireSubject::Seal(encode_ballot(*version))),
+        SurveyKind::Lagging(until) => Some(WireSubject::LaggingUntil(until.raw())),
         SurveyKind::Journal(id, step) => Some(WireSubject::Journal(Journal {
             id: *id,
             step: match step {
@@ -111,6 +113,7 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
                 SurveyKind::AnnouncedFlush(decode_flushed(&flush.flushed))
             }
             Some(WireSubject::Seal(version)) => SurveyKind::Seal(decode_ballot(version)),
+            Some(WireSubject::LaggingUntil(until)) => SurveyKind::Lagging(Stamp::from_raw(until)),
             Some(WireSubject::Journal(journal)) => SurveyKind::Journal(
                 journal.id,
                 match journal.step() {
@@ -159,6 +162,7 @@ pub fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
         flushed: encode_flushed(&result.flushed),
         lacks_value: indexes(Lacking::Value),
         lacks_ghost: indexes(Lacking::ValueAndGhost),
+        lagging: result.lagging.iter().map(|it| it.0).collect(),
         ..Default::default()
     }
 }
@@ -201,6 +205,7 @@ pub fn decode_result(
         promised: response.promised.map(decode_ballot),
         flushed: decode_flushed(&response.flushed),
         lacking: values.chain(ghosts).collect(),
+        lagging: response.lagging.into_iter().map(NodeId).collect(),
     })
 }
 
@@ -248,6 +253,7 @@ mod tests {
         prop_oneof![
             Just(SurveyKind::Clock),
             keys,
+            any::<u64>().prop_map(|it| SurveyKind::Lagging(Stamp::from_raw(it))),
             any_database().prop_map(SurveyKind::Count),
             flushed.prop_map(SurveyKind::Flush),
         ]
@@ -286,7 +292,7 @@ mod tests {
             let (digests, cutoffs) = (vec![7; slots], vec![clock; slots]);
         let flushed = Vec::from_iter(promised.map(|it| (Database::DEFAULT, it)));
         let lacking = vec![(3, Lacking::Value), (1, Lacking::ValueAndGhost)];
-        let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised, flushed, lacking };
+        let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised, flushed, lacking, lagging: vec![NodeId(count)] };
             let bytes = encode_result(result.clone()).encode_to_vec();
             let received = peer::SurveyResponse::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(decode_result(received, slots), Ok(result));
