@@ -536,7 +536,7 @@ tests:
               kind: "lock"
             exp_annotations:
               summary: "n1:8081 has evicted a lock"
-              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              description: "Protected entries fill over half of the cache. Locks and jobs can be lost."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
           - exp_labels:
               severity: "page"
@@ -545,7 +545,7 @@ tests:
               kind: "list"
             exp_annotations:
               summary: "n1:8081 has evicted a list"
-              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              description: "Protected entries fill over half of the cache. Locks and jobs can be lost."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
           - exp_labels:
               severity: "page"
@@ -554,7 +554,7 @@ tests:
               kind: "stream"
             exp_annotations:
               summary: "n1:8081 has evicted a stream"
-              description: "Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost."
+              description: "Protected entries fill over half of the cache. Locks and jobs can be lost."
               runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
       - alertname: LocksOrJobsEvicted
         eval_time: 30m

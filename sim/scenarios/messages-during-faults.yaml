@@ -1,4 +1,5 @@
-# Subscribers stay connected while their nodes and those of the publishers stall, are cut off, and crash with late messages.
+# Subscribers stay connected while their nodes and those of the publishers stall, are cut off, and crash with late
+# messages.
 seed: 1
 seconds: 45
 topology: {nodes: 3, replication_factor: 3, slots: 16}

@@ -1,4 +1,5 @@
-# The owners of a key evict its value at different times. If a read or a scan has found no value, no later read may return it.
+# The owners of a key evict its value at different times. If a read or a scan has found no value, no later read may
+# return it.
 seed: 1
 seconds: 20
 topology: {nodes: 5, replication_factor: 3, capacity_entries: 8}

@@ -1,5 +1,5 @@
-# Packets are lost, so the writes of a pipeline reach their owners at different times. With four nodes, some pipelines are
-# chains, and the others are transactions.
+# Packets are lost, so the writes of a pipeline reach their owners at different times. With four nodes, some pipelines
+# are chains, and the others are transactions.
 seed: 1
 seconds: 30
 topology: {nodes: 4, replication_factor: 3, slots: 16}

@@ -244,7 +244,7 @@ spec:
           labels: {severity: page}
           annotations:
             summary: "{{ $labels.instance }} has evicted a {{ $labels.kind }}"
-            description: Protected entries take more than half of the cache. A lock can have two holders, and jobs can be lost.
+            description: Protected entries fill over half of the cache. Locks and jobs can be lost.
             runbook_url: https://github.com/your-org/shard-cache/blob/main/docs/runbooks.md#locksorjobsevicted
 
         - alert: ConfigReloadFailed
