@@ -1,7 +1,7 @@
 # Compiles shard-cache in Docker, for machines without a Rust toolchain. Pulls the official Rust image:
 #   docker build -f deploy/Dockerfile -t shard-cache:latest .
 # To use another image with Rust, make and a C compiler, add --build-arg RUST_IMAGE=NAME.
-ARG RUST_IMAGE=rust:1-bookworm
+ARG RUST_IMAGE=rust:1.100-bookworm
 FROM $RUST_IMAGE AS build
 WORKDIR /src
 COPY . .

@@ -114,7 +114,6 @@ const IGNORE_INVALID_VARIABLES: [&str; 4] = ["config", "healthcheck", "metrics",
 
 /// Runs the command in `argv`, whose first element is the program, and returns the exit code of the process.
 /// `allocator` lets a node read the statistics of the memory allocator. It is `None` if the allocator provides none.
-#[must_use]
 pub fn run(argv: impl IntoIterator<Item = OsString>, allocator: Option<Allocator>) -> ExitCode {
     let argv: Vec<_> = argv.into_iter().collect();
     variables::remove_quotes(&argv);

@@ -147,8 +147,7 @@ fn fill(seed: u64, bytes: usize, out: &mut Vec<u8>) {
 
 fn is_filler(seed: u64, bytes: &[u8]) -> bool {
     let mut random = Random::new(seed);
-    let words = bytes.chunks_exact(8);
-    let rest = words.remainder();
+    let (words, rest) = bytes.as_chunks::<8>();
     for word in words {
         if *word != random.next().to_le_bytes() {
             return false;

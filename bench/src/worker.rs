@@ -313,7 +313,7 @@ mod tests {
     #[test]
     fn an_open_loop_sends_exactly_the_requests_that_are_due_before_an_interrupt() {
         let start = Instant::now();
-        let (shared, mut worker) = open_loop(start, start + Duration::from_secs(3600));
+        let (shared, mut worker) = open_loop(start, start + Duration::from_hours(1));
         let after = |millis| start + MILLISECOND * millis + MILLISECOND / 2;
         assert_eq!(serve(&mut worker, &shared, after(0)), 1);
         assert_eq!(serve(&mut worker, &shared, after(1)), 1);

@@ -63,7 +63,10 @@ pub(crate) fn percentile_ms<'a>(
 pub(crate) fn longest_gap_ms(times_us: impl Iterator<Item = u64>) -> f64 {
     let mut times: Vec<u64> = times_us.collect();
     times.sort_unstable();
-    let gap = times.windows(2).map(|pair| pair[1] - pair[0]).max();
+    let gap = times
+        .array_windows()
+        .map(|[last, next]| *next - *last)
+        .max();
     gap.unwrap_or_default() as f64 / 1e3
 }
 

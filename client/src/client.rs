@@ -505,7 +505,7 @@ impl Client {
         message: M,
         options: &CallOptions,
         send: impl AsyncFn(Cache, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, (ClientError, Option<Explain>)> {
+    ) -> Result<T, (ClientError, Option<Box<Explain>>)> {
         let timeout = options.timeout.unwrap_or(self.timeout);
         let Some(owners) = &self.owners else {
             let answer = self.call_at(&self.node, subject, message, timeout, &send);
@@ -546,7 +546,7 @@ impl Client {
         message: M,
         timeout: Duration,
         send: &impl AsyncFn(Cache, Request<M>) -> Result<Response<T>, Status>,
-    ) -> Result<T, (ClientError, Option<Explain>)> {
+    ) -> Result<T, (ClientError, Option<Box<Explain>>)> {
         let span = if self.spans {
             CallSpan::begin(subject.operation, &node.endpoint, subject.items)
         } else {
@@ -578,7 +578,7 @@ impl Client {
 /// Splits a response or an error into the call's result and the node's `Explain` message. `take` removes that message
 /// from a response.
 pub(crate) fn explained<W, T: TryFrom<W, Error = ClientError>>(
-    answer: Result<W, (ClientError, Option<Explain>)>,
+    answer: Result<W, (ClientError, Option<Box<Explain>>)>,
     take: impl FnOnce(&mut W) -> Option<Box<Explain>>,
 ) -> Explained<T> {
     match answer {
@@ -587,7 +587,7 @@ pub(crate) fn explained<W, T: TryFrom<W, Error = ClientError>>(
             outcome: answer.try_into(),
         },
         Err((error, explain)) => Explained {
-            explain,
+            explain: explain.map(|explain| *explain),
             outcome: Err(error),
         },
     }

@@ -18,7 +18,7 @@ use crate::error::ClientError;
 /// Shortest `grpc-timeout` that the client sends, because some servers treat zero as no timeout.
 const TIMEOUT_MIN: Duration = Duration::from_millis(1);
 /// Longest `grpc-timeout` that the client sends. The header has at most eight digits.
-const TIMEOUT_MAX: Duration = Duration::from_secs(24 * 3600);
+const TIMEOUT_MAX: Duration = Duration::from_hours(24);
 
 /// Creates a request with the header `grpc-timeout`.
 pub(crate) fn request<T>(message: T, timeout: Duration) -> Request<T> {
@@ -45,12 +45,12 @@ pub(crate) async fn bounded<T>(
 pub(crate) async fn bounded_explained<T>(
     timeout: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
-) -> Result<T, (ClientError, Option<Explain>)> {
+) -> Result<T, (ClientError, Option<Box<Explain>>)> {
     let timeout = clamp(timeout);
     match tokio::time::timeout(timeout, call).await {
         Ok(Ok(response)) => Ok(response.into_inner()),
         Ok(Err(status)) => {
-            let explain = explained::find(status.details());
+            let explain = explained::find(status.details()).map(Box::new);
             Err((ClientError::from_status(status, timeout), explain))
         }
         Err(_elapsed) => Err((ClientError::deadline(timeout), None)),

@@ -68,7 +68,7 @@ const TICK: Duration = Duration::from_millis(500);
 const PRUNE_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the agent remembers a member that has left gracefully. By then, no other node still lists that member as
 /// alive.
-const LEFT_MEMORY: Duration = Duration::from_secs(3600);
+const LEFT_MEMORY: Duration = Duration::from_hours(1);
 /// If `handle` is called more than this long after `next_deadline`, this node counts as slow, and its health score
 /// rises.
 ///

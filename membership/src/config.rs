@@ -91,9 +91,9 @@ pub enum ConfigError {
 }
 
 /// Default of `down_memory`.
-const DOWN_MEMORY: Duration = Duration::from_secs(24 * 3600);
+const DOWN_MEMORY: Duration = Duration::from_hours(24);
 /// Upper limit of `down_memory`.
-pub const DOWN_MEMORY_MAX: Duration = Duration::from_secs(30 * 24 * 3600);
+pub const DOWN_MEMORY_MAX: Duration = Duration::from_hours(720);
 
 impl AgentConfig {
     /// The values of a profile.
@@ -200,7 +200,7 @@ mod tests {
             };
             config.validate().unwrap_err().to_string()
         };
-        let day = Duration::from_secs(24 * 3600);
+        let day = Duration::from_hours(24);
         assert!(refusal(Duration::from_secs(29)).contains("ten times suspect_timeout"));
         assert!(refusal(31 * day).contains("at most 2592000s"));
     }

@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 /// The pause of a client after a failure.
 const PAUSE: Duration = Duration::from_millis(200);
 /// Time limit for the cluster to be healthy after the clients have stopped.
-const HEAL_TIMEOUT: Duration = Duration::from_secs(600);
+const HEAL_TIMEOUT: Duration = Duration::from_mins(10);
 
 /// Runs the clients until the virtual time `until`, and judges the counters.
 pub(crate) async fn run(cluster: Cluster, until: Nanos) {

@@ -26,7 +26,7 @@ use crate::{
 
 /// Maximum time to wait until a started node is in the ring and all slots are settled. Faults of other injectors can
 /// delay this for a long time.
-const SETTLE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
+const SETTLE_TIMEOUT: Duration = Duration::from_hours(24);
 
 /// How long the injector waits for the remaining nodes to remove a node from the ring after its graceful shutdown.
 ///

@@ -36,7 +36,7 @@ const SERVE_TIMEOUT: Duration = Duration::from_secs(60);
 const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum time from the planned end of the faults until they have all ended. By then, killed nodes must be back in the
 /// ring, and nodes that have shut down gracefully must be out of it.
-const INJECTORS_TIMEOUT: Duration = Duration::from_secs(600);
+const INJECTORS_TIMEOUT: Duration = Duration::from_mins(10);
 /// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
 /// run fails.
 const TASKS_MAX: usize = 20;

@@ -8,7 +8,7 @@ use serde::{
 };
 
 /// Maximum duration in a file: one day.
-const MAX: Duration = Duration::from_secs(24 * 3600);
+const MAX: Duration = Duration::from_hours(24);
 const FORM: &str =
     "a duration such as 10s, 250ms or 1m 30s (a bare number means seconds), at most 1day";
 

@@ -23,7 +23,7 @@ use crate::{
 /// Time from the start of the first node to that of the last one.
 const START_SPREAD: Duration = Duration::from_secs(1);
 /// Time limit of each wait, and its usual resolution.
-const WAIT_LIMIT: Duration = Duration::from_secs(600);
+const WAIT_LIMIT: Duration = Duration::from_mins(10);
 const WAIT_STEP: Duration = Duration::from_millis(100);
 /// The gossip and the comparisons of slots that follow a change end within this time.
 const AFTERMATH: Duration = Duration::from_secs(30);

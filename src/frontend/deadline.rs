@@ -75,7 +75,7 @@ mod tests {
     #[test]
     fn every_unit_is_understood() {
         let cases = [
-            ("2H", Duration::from_secs(7200)),
+            ("2H", Duration::from_hours(2)),
             ("3M", Duration::from_secs(180)),
             ("4S", Duration::from_secs(4)),
             ("250m", Duration::from_millis(250)),
@@ -138,7 +138,7 @@ mod tests {
             Duration::from_millis(19)
         );
         assert_eq!(
-            budget(Some(Duration::from_secs(3600)), &limits),
+            budget(Some(Duration::from_hours(1)), &limits),
             limits.max_request_timeout
         );
     }

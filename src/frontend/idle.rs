@@ -28,7 +28,7 @@ use crate::{
 /// count as traffic, so their connections never time out.
 pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// Longest time without traffic on a connection that has sent a request.
-pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(15 * 60);
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_mins(15);
 /// How long a connection may take to finish its requests when the node closes it because of a limit or an idle timeout.
 const EVICTION_GRACE: Duration = Duration::from_secs(2);
 /// Time between checks for idle connections, and the resolution of idle times.

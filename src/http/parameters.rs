@@ -243,7 +243,7 @@ mod tests {
         );
         // A timeout may be longer than the longest time to live.
         let timeout = parse_put("timeout=100years").expect("legal").timeout;
-        assert!(timeout > Some(Duration::from_secs(3600)));
+        assert!(timeout > Some(Duration::from_hours(1)));
         assert_eq!(parse_put("ttl=0").expect("legal").ttl, Some(Duration::ZERO));
         assert_eq!(
             parse_put("").expect("legal").consistency,

@@ -39,7 +39,7 @@ const REQUESTS_MAX: usize = 8;
 /// How long the result of a quorum check is reused while the same members are linked. A check visits all slots.
 const QUORUM_CHECK_LIFE: Duration = Duration::from_millis(250);
 /// How long the address of an absent peer is kept if the peer is not in the ring. A restart usually takes less time.
-const ABSENT_PEER_LIFE: Duration = Duration::from_secs(5 * 60);
+const ABSENT_PEER_LIFE: Duration = Duration::from_mins(5);
 
 pub(super) struct RedisDirectory {
     status: Arc<NodeStatus>,
@@ -111,13 +111,8 @@ impl RedisDirectory {
         {
             let (mut peers, mut absent) = (lock(&self.peers), lock(&self.absent_peers));
             let now = self.status.context.clock.monotonic();
-            peers.retain(|peer, node| {
-                let is_present = missing.remove(peer);
-                if !is_present {
-                    absent.extend(node.take().map(|it| (peer.node_id, (it, now))));
-                }
-                is_present
-            });
+            let ended = peers.extract_if(.., |peer, _| !missing.remove(peer));
+            absent.extend(ended.filter_map(|(peer, node)| Some((peer.node_id, (node?, now)))));
             absent.retain(|id, (_, since)| self.may_return(*id, *since));
         }
         let fetched = stream::iter(missing).map(|peer| self.fetch(peer));

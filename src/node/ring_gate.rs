@@ -36,7 +36,7 @@ const RING_WAIT: Duration = Duration::from_secs(5);
 const FOREIGN_MEMORY: Duration = Duration::from_secs(60);
 /// If neither node is a seed of the other, one of them only contacts the former address of a member, which ends within a
 /// day. That is reported for this long.
-const FORMER_ADDRESS_REPORT: Duration = Duration::from_secs(600);
+const FORMER_ADDRESS_REPORT: Duration = Duration::from_mins(10);
 /// Maximum number of remembered nodes of other rings. Further ones are refused without a record.
 const FOREIGN_MAX: usize = 64;
 

@@ -15,7 +15,7 @@ const LOG_AFTER: Duration = Duration::from_secs(4);
 /// Minimum time between two log lines about a seed if the reason for its failure has changed.
 const LOG_CHANGE_PAUSE: Duration = Duration::from_secs(60);
 /// Minimum time between two log lines about a seed if the reason for its failure is the same.
-const LOG_REPEAT_PAUSE: Duration = Duration::from_secs(600);
+const LOG_REPEAT_PAUSE: Duration = Duration::from_mins(10);
 /// Time after which a seed that has answered a probe is probed again. Such a seed leads to a node that advertises
 /// another address, for example through a load balancer.
 const RESPONSE_VALID: Duration = Duration::from_secs(60);

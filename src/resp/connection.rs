@@ -430,7 +430,7 @@ impl Connection {
             if let Some(event) = self.start_next(choice, context) {
                 return Some(event);
             }
-            declined = Some(choice.path).filter(|_| !self.pending.is_empty());
+            declined = (!self.pending.is_empty()).then_some(choice.path);
         }
         None
     }

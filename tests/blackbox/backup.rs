@@ -1,6 +1,6 @@
 //! `shard-cache backup` and `import`. `tests/redis/moving.py` tests them with Redis and Valkey.
 
-use std::{cell::Cell, convert::Infallible, fs, net::SocketAddr};
+use std::{cell::Cell, fs, net::SocketAddr};
 
 use serde_json::json;
 use shard_cache_client::{CallOptions, Ttl, Value};
@@ -231,9 +231,9 @@ async fn a_backup_does_not_change_the_order_of_eviction() {
 }
 
 /// Moves jobs from database 0 to database 9 in order, and counts the moves.
-async fn move_jobs(node: &NodeProcess, moves: &Cell<usize>) -> Infallible {
+async fn move_jobs(node: &NodeProcess, moves: &Cell<usize>) -> ! {
     let mut connection = Connection::to(node).await;
-    loop {
+    while moves.get() < JOBS {
         let number = moves.get();
         let commands = format!(
             "MULTI\r\nSELECT 0\r\nDEL job{number}\r\nSELECT 9\r\nSET job{number} done\r\nEXEC\r\n"
@@ -244,10 +244,8 @@ async fn move_jobs(node: &NodeProcess, moves: &Cell<usize>) -> Infallible {
         );
         connection.expect(commands, replies).await;
         moves.set(number + 1);
-        if moves.get() == JOBS {
-            return std::future::pending().await;
-        }
     }
+    std::future::pending().await
 }
 
 #[tokio::test]

@@ -19,7 +19,7 @@ async fn one_call_writes_reads_or_deletes_many_keys() {
     let value = |place: usize| Value::from(format!("value-{place}"));
     let ttl = |place: usize| match place % 2 {
         0 => Ttl::Never,
-        _ => Ttl::After(Duration::from_secs(3600)),
+        _ => Ttl::After(Duration::from_hours(1)),
     };
     let values = (0..KEYS).map(|place| (names[place].clone(), value(place), ttl(place)));
     let mut values: Vec<_> = values.collect();

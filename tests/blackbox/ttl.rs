@@ -10,7 +10,7 @@ use crate::harness::{
     Cluster, Options, PATIENCE, controlled_clocks::three_nodes, http, node::client_of, until,
 };
 
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 
 /// Checks the expiry to the millisecond, which is possible because the test controls the clock.
 #[tokio::test]

@@ -22,7 +22,7 @@ use tokio::{
 pub(crate) const TOGETHER: usize = 16;
 const VALUE_BYTES: usize = 100;
 /// Maximum time until the three nodes, which share one thread, are ready.
-const READY_MAX: Duration = Duration::from_secs(600);
+const READY_MAX: Duration = Duration::from_mins(10);
 const KEYS: usize = 64;
 const NODE_SETTINGS: [(&str, &str); 3] = [
     ("server.limits.cpu_threshold", "1"),

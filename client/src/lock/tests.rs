@@ -19,7 +19,7 @@ use crate::options::ClientOptions;
 /// A timeout that does not expire even on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 /// Time to live of the locks. Much longer than a test takes in real time.
-const TTL: Duration = Duration::from_secs(900);
+const TTL: Duration = Duration::from_mins(15);
 
 /// An update that the client has sent, and the channel for its response.
 struct PendingUpdate {

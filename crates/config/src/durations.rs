@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// Longest accepted duration: ten years.
-const DURATION_MAX: Duration = Duration::from_secs(10 * 365 * 24 * 3600);
+const DURATION_MAX: Duration = Duration::from_hours(87600);
 
 /// Accepted form, for error messages.
 pub(super) const DURATION_FORM: &str = "a duration such as 3600s, 100ms, 24h or 1h 30m (a bare number means seconds), at most 10 years";
@@ -141,7 +141,7 @@ mod tests {
             assert_eq!(parse_timeout(text), Ok(DURATION_MAX), "{text}");
             assert!(parse_duration(text).is_err(), "{text}");
         }
-        assert_eq!(parse_timeout("1h"), Ok(Duration::from_secs(3600)));
+        assert_eq!(parse_timeout("1h"), Ok(Duration::from_hours(1)));
         for text in ["", "soon", "-1", "5x"] {
             let error = parse_timeout(text).unwrap_err();
             assert!(error.contains("such as 3600s"), "{error}");

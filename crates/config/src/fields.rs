@@ -19,7 +19,7 @@ pub(super) const RESP_VALUE_BYTES_MAX: u64 = 512 * 1024 * 1024;
 
 const KIB: usize = 1024;
 const MIB: usize = 1024 * KIB;
-const HOUR: Duration = Duration::from_secs(3600);
+const HOUR: Duration = Duration::from_hours(1);
 /// The default of `server.cache.ghosts_max` is never below this number.
 const GHOSTS_MIN: usize = 65_536;
 /// Approximate memory for one ghost, in bytes.

@@ -273,7 +273,7 @@ async fn long_answers_are_fetched_over_tcp() {
 #[tokio::test]
 async fn lookups_succeed_despite_slow_and_unresponsive_servers() {
     let zone: Zone = &[("node1", &["10.0.0.1"])];
-    let silent = NameServer::start(2, 0, zone, Duration::from_secs(3600));
+    let silent = NameServer::start(2, 0, zone, Duration::from_hours(1));
     let port = silent.port;
     let _up = NameServer::start(3, port, zone, NOW);
     let _slow = NameServer::start(4, port, zone, Duration::from_secs(4));

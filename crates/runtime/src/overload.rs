@@ -264,7 +264,7 @@ impl Admission {
             // After this increment, the request checks whether the node is draining (shutting down). Both accesses are
             // sequentially consistent. Either the draining node sees the request and waits for it, or the request sees
             // that the node is draining.
-            .fetch_update(Ordering::SeqCst, Ordering::Relaxed, with_more)
+            .try_update(Ordering::SeqCst, Ordering::Relaxed, with_more)
             .map(|_| Permit {
                 admission: self,
                 count: more,
@@ -475,7 +475,10 @@ mod tests {
             .collect();
         pushbacks.sort_unstable();
         assert!(pushbacks[0] >= SHED_PUSHBACK_MIN && pushbacks[99] <= SHED_PUSHBACK_MAX);
-        let widest = pushbacks.windows(2).map(|pair| pair[1] - pair[0]).max();
+        let widest = pushbacks
+            .array_windows()
+            .map(|[last, next]| *next - *last)
+            .max();
         assert!(widest < Some(Duration::from_millis(21)), "{widest:?}");
     }
 

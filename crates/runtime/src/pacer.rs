@@ -30,7 +30,7 @@ impl Pacer {
         let now = nanos(now);
         let interval = nanos(Duration::from_secs(1)) / u64::from(per_second.max(1));
         let earliest = |next: u64| next.max(now.saturating_sub(nanos(BURST)));
-        let reserved = self.next_nanos.fetch_update(Relaxed, Relaxed, |next| {
+        let reserved = self.next_nanos.try_update(Relaxed, Relaxed, |next| {
             let start = earliest(next);
             (start <= now + nanos(wait_max)).then_some(start + interval)
         });

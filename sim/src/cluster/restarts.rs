@@ -154,7 +154,7 @@ impl Cluster {
             self.recorder().mark(Event::Crash { node: index.into() });
         }
         let stopped = async move { Some(stopping?.stop().await) };
-        let stopped = self.request(index, Duration::from_secs(600), stopped).await;
+        let stopped = self.request(index, Duration::from_mins(10), stopped).await;
         self.world().crash(HostId(index), HostState::Ended);
         self.disturbance().lose(self.world().now());
         self.lose_power(index);

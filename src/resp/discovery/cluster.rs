@@ -39,7 +39,7 @@ impl Layout {
     pub(super) fn of_one_shard(Listing { own, usable }: Listing, has_tls: bool) -> Self {
         let shard = (!usable.is_empty()).then(|| Shard {
             nodes: usable,
-            ranges: Vec::from_iter([0..=HASH_SLOTS - 1]),
+            ranges: Vec::from_iter(std::iter::once(0..=HASH_SLOTS - 1)),
         });
         Self {
             own,

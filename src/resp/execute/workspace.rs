@@ -95,7 +95,7 @@ pub(in crate::resp) struct Workspace {
     /// The entries with all changes, in the order of `keys`.
     entries: Vec<Entry>,
     /// The places of the missing keys.
-    missing: SmallVec<[usize; 4]>,
+    missing: SmallVec<usize, 4>,
     /// The entries before the running script has changed them.
     undo: Vec<(usize, Entry)>,
     /// The keyspace events of the present run, in order, and their number before the running script.
@@ -239,7 +239,7 @@ impl Workspace {
     }
 
     /// Takes the missing keys: their places, and what is needed of them.
-    pub(in crate::resp) fn take_missing(&mut self) -> SmallVec<[(usize, Need); 4]> {
+    pub(in crate::resp) fn take_missing(&mut self) -> SmallVec<(usize, Need), 4> {
         let missing = std::mem::take(&mut self.missing).into_iter();
         missing
             .filter_map(|place| Some((place, self.keys[place].missing.take()?)))
@@ -435,7 +435,7 @@ impl Workspace {
         } else {
             Need::Value
         };
-        let places: SmallVec<[usize; 4]> = keys
+        let places: SmallVec<usize, 4> = keys
             .iter()
             .map(|key| self.open(key, need, call.is_write))
             .collect();

@@ -82,7 +82,7 @@ impl CommandTimer {
         if duration >= port.guard.limits.slowlog_threshold {
             self.log_slow_group(count, duration, port, client);
         }
-        let mut tallies = SmallVec::<[Tally; 8]>::new();
+        let mut tallies = SmallVec::<Tally, 8>::new();
         for Record { command, encoded } in self.records.drain(..count) {
             let calls = u64::from(!encoded.is_empty());
             match tallies.iter_mut().find(|it| it.command == command) {

@@ -89,7 +89,7 @@ async fn run_callers(clients: &[Client], count: usize, left: Arc<AtomicUsize>) -
                         seen.admitted.push(took);
                         // The subtraction saturates, because more requests can be in flight than are still needed.
                         let less = |left: usize| Some(left.saturating_sub(1));
-                        let _ = left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+                        let _ = left.try_update(Ordering::Relaxed, Ordering::Relaxed, less);
                     }
                     Err(ClientError::Shed { retry_after, .. }) => {
                         seen.shed.push(took);

@@ -92,10 +92,7 @@ fn check_contents(
     verdict_builder: &mut VerdictBuilder<'_>,
 ) {
     contents.sort_unstable_by_key(|(version, content, by)| (*version, *content, by.id));
-    for pair in contents.windows(2) {
-        let [(version, one, first), (other_version, other, second)] = pair else {
-            continue;
-        };
+    for [(version, one, first), (other_version, other, second)] in contents.array_windows() {
         let are_writes = first.request.is_write() && second.request.is_write();
         if version != other_version || one == other || are_writes {
             continue;

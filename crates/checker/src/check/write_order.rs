@@ -37,10 +37,7 @@ pub(super) fn check(log: &KeyLog<'_, '_>, verdict_builder: &mut VerdictBuilder<'
             )
         });
     }
-    for pair in log.by_version().windows(2) {
-        let [(version, one), (other_version, other)] = pair else {
-            continue;
-        };
+    for [(version, one), (other_version, other)] in log.by_version().array_windows() {
         // If one covered write completed before the other started, the loop above has already checked their versions.
         let is_ordered = one.is_covered()
             && other.is_covered()

@@ -229,8 +229,10 @@ impl Follower<'_> {
     /// The time up to which changes were reported. `None` if the source refuses tracking.
     fn heard_until(&self) -> Result<Option<Monotonic>, Failure> {
         let changes = self.changes.borrow();
-        let until =
-            Some(changes.heard_until.unwrap_or(self.started)).filter(|_| changes.refusal.is_none());
+        let until = changes
+            .refusal
+            .is_none()
+            .then(|| changes.heard_until.unwrap_or(self.started));
         if until.is_some_and(|it| self.clock.monotonic() > it + RETRY_TIME)
             && !changes.error.is_empty()
         {

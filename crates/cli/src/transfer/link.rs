@@ -1,6 +1,6 @@
 //! A connection that speaks RESP2, and as much of RESP3 as invalidations need.
 
-use std::time::Duration;
+use std::{fmt::NumBuffer, time::Duration};
 
 use bytes::{Buf as _, Bytes, BytesMut};
 use futures_util::FutureExt as _;
@@ -58,10 +58,9 @@ impl Reply {
 
     /// The value of a field, in an array of names and values.
     pub(super) fn field(&self, name: &str) -> Option<String> {
-        let mut pairs = self.items().chunks_exact(2);
-        pairs
-            .find(|it| it[0].string() == name)
-            .map(|it| it[1].string())
+        let (pairs, _) = self.items().as_chunks();
+        let [_, value] = pairs.iter().find(|[field, _]| field.string() == name)?;
+        Some(value.string())
     }
 
     pub(super) fn items(&self) -> &[Self] {
@@ -127,7 +126,7 @@ pub(super) fn command(parts: &[impl AsRef<[u8]>]) -> Vec<u8> {
     let mut out = Vec::with_capacity(parts.iter().map(|it| it.as_ref().len() + 16).sum());
     let line = |kind: u8, number: usize, out: &mut Vec<u8>| {
         out.push(kind);
-        out.extend_from_slice(itoa::Buffer::new().format(number).as_bytes());
+        out.extend_from_slice(number.format_into(&mut NumBuffer::new()).as_bytes());
         out.extend_from_slice(b"\r\n");
     };
     line(b'*', parts.len(), &mut out);

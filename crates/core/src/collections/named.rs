@@ -38,13 +38,13 @@ pub struct Page<T> {
 }
 
 /// The beginning of the entry with a name, up to its payload.
-pub(super) struct Probe(SmallVec<[u8; 96]>);
+pub(super) struct Probe(SmallVec<u8, 96>);
 
 impl Probe {
     #[inline]
     pub(super) fn new(name: &[u8]) -> Self {
-        let mut probe = SmallVec::from_slice(&xxh3_64(name).to_be_bytes());
-        probe.extend_from_slice(&sized(&[name]));
+        let mut probe = SmallVec::inline(xxh3_64(name).to_be_bytes());
+        probe.extend_from_slice_copy(&sized(&[name]));
         Self(probe)
     }
 

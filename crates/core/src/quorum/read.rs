@@ -100,7 +100,7 @@ pub struct ReadTally {
     /// Owners that have not answered within the hedging delay.
     hedged: OwnerSet,
     /// By position. The default replication factor needs no allocation.
-    replies: SmallVec<[Option<ReadReply>; 3]>,
+    replies: SmallVec<Option<ReadReply>, 3>,
 }
 
 impl ReadTally {
@@ -115,8 +115,8 @@ impl ReadTally {
             stalled: OwnerSet::NONE,
             hedged: OwnerSet::NONE,
             replies: match usize::from(requirement.owners) {
-                ..=3 => SmallVec::from_buf([None, None, None]),
-                owners => SmallVec::from_elem(None, owners),
+                ..=3 => SmallVec::inline([None, None, None]),
+                owners => smallvec::from_elem(None, owners),
             },
         }
     }

@@ -47,9 +47,9 @@ pub enum NotCommitted {
 
 /// A changed key, with its new value if it has one.
 type Change<'a> = (Probe<'a>, Option<Entry<'a>>);
-type Changes<'a> = SmallVec<[Change<'a>; 4]>;
+type Changes<'a> = SmallVec<Change<'a>, 4>;
 /// What the store had for each of the [`Changes`] before the first of them.
-type States = SmallVec<[KeyState; 4]>;
+type States = SmallVec<KeyState, 4>;
 
 impl Store {
     /// Stores all changes with one version, if no key has changed since it was read. The keys must differ. `holder` is set

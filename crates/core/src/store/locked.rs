@@ -18,7 +18,7 @@ const _: () = assert!(SHARDS_MAX <= u64::BITS as usize);
 pub(super) struct Locked<G> {
     /// One bit for the index of each shard.
     homes: u64,
-    shards: SmallVec<[G; PREFETCHED_KEYS]>,
+    shards: SmallVec<G, PREFETCHED_KEYS>,
 }
 
 impl<G: DerefMut<Target = Shard>> Locked<G> {
@@ -42,7 +42,7 @@ impl<G: DerefMut<Target = Shard>> Locked<G> {
         purpose: Prefetch,
     ) {
         let places = probes.map(|it| (&*self.shards[self.place(store, &it)], it.position));
-        shard::prefetch_all(&places.collect::<SmallVec<[_; PREFETCHED_KEYS]>>(), purpose);
+        shard::prefetch_all(&places.collect::<SmallVec<_, PREFETCHED_KEYS>>(), purpose);
     }
 }
 

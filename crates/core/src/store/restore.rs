@@ -25,7 +25,7 @@ pub struct Restorer<'s, 'i> {
     thread: usize,
     threads: usize,
     /// Items whose records are prefetched together.
-    batch: SmallVec<[(Position, Item<'i>); PREFETCHED_KEYS]>,
+    batch: SmallVec<(Position, Item<'i>), PREFETCHED_KEYS>,
 }
 
 impl<'s, 'i> Restorer<'s, 'i> {

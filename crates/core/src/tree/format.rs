@@ -39,15 +39,17 @@ pub fn take_number(bytes: &mut &[u8]) -> Option<usize> {
 
 /// One packed entry, which is the concatenation of `parts`.
 #[inline]
-pub fn sized(parts: &[&[u8]]) -> SmallVec<[u8; 128]> {
-    let mut packed = SmallVec::from_slice(&number(parts.iter().map(|it| it.len()).sum()));
-    parts.iter().for_each(|it| packed.extend_from_slice(it));
+pub fn sized(parts: &[&[u8]]) -> SmallVec<u8, 128> {
+    let mut packed = SmallVec::from(number(parts.iter().map(|it| it.len()).sum()).as_slice());
+    parts
+        .iter()
+        .for_each(|it| packed.extend_from_slice_copy(it));
     packed
 }
 
 /// A number as a varint.
 #[inline]
-pub fn number(mut number: usize) -> SmallVec<[u8; 16]> {
+pub fn number(mut number: usize) -> SmallVec<u8, 16> {
     let mut bytes = SmallVec::new();
     while number >= 0x80 {
         bytes.push(number as u8 | 0x80);

@@ -239,7 +239,7 @@ impl Call {
     /// Executes the command, and applies `allows_oom` and `is_conditional` to its changes.
     fn execute_with_retention(&self, entries: &mut Entries<'_>) -> Reply {
         let state = |it: &Entry| (it.changes(), it.denied_changes(), it.conditional_class());
-        let before: SmallVec<[_; 2]> = entries.iter().map(state).collect();
+        let before: SmallVec<_, 2> = entries.iter().map(state).collect();
         let reply = self.run(entries);
         for (key, (changes, denied_changes, class)) in before.into_iter().enumerate() {
             if self.allows_oom {
@@ -497,7 +497,7 @@ pub fn split_replies(mut encoded: Bytes) -> Vec<Reply> {
 /// Commands on one key that are executed in order, as one read or one atomic update of the key.
 #[derive(Clone, Debug)]
 pub struct KeyFunction {
-    pub calls: SmallVec<[Call; 1]>,
+    pub calls: SmallVec<Call, 1>,
     pub replies: Replies,
     /// The state of the key at WATCH, if the client watches it. If the key has changed since, no command is executed.
     pub watched: Option<Box<WatchedState>>,
@@ -510,7 +510,7 @@ impl KeyFunction {
     /// A function that consists of one command.
     pub fn single(call: Call, caller: Caller) -> Self {
         Self {
-            calls: SmallVec::from_buf([call]),
+            calls: SmallVec::inline([call]),
             replies: Replies::Single,
             watched: None,
             caller,

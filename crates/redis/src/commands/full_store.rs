@@ -92,7 +92,7 @@ pub struct ScriptWrites {
     /// Whether all writes may use the reserve. As in Redis, the first write decides. `None` before it.
     allows_oom: Option<bool>,
     /// The names of the keys that the script has read. A later write of such a key is conditional, as in Redlock.
-    read_keys: SmallVec<[Bytes; 2]>,
+    read_keys: SmallVec<Bytes, 2>,
     /// Whether all further writes are conditional. After a pop they are, because BullMQ then locks the job with a plain SET.
     is_conditional: bool,
 }

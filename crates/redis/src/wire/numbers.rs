@@ -1,5 +1,7 @@
 //! Numbers in arguments and values, written as Redis writes them.
 
+use std::fmt::NumBuffer;
+
 use bytes::Bytes;
 
 use super::{fault::Fault, short_bytes};
@@ -29,7 +31,7 @@ pub fn integer(given: &[u8]) -> Result<i64, Fault> {
 
 /// A whole number as decimal text.
 pub fn integer_text(number: i64) -> Bytes {
-    short_bytes::copy(itoa::Buffer::new().format(number).as_bytes())
+    short_bytes::copy(number.format_into(&mut NumBuffer::new()).as_bytes())
 }
 
 /// A whole number with 32 bits.

@@ -43,7 +43,7 @@ pub struct Bounds {
 pub struct Arguments {
     bytes: Bytes,
     /// The start and end of each argument in `bytes`.
-    ranges: SmallVec<[(u32, u32); 6]>,
+    ranges: SmallVec<(u32, u32), 6>,
 }
 
 impl Arguments {

@@ -2,7 +2,7 @@
 
 pub mod streamed;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{collections::VecDeque, fmt::NumBuffer, sync::Arc};
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 
@@ -353,7 +353,11 @@ pub fn write_length(kind: u8, length: usize, out: &mut BytesMut) {
 }
 
 fn write_number(kind: u8, number: i64, out: &mut BytesMut) {
-    write_line(kind, itoa::Buffer::new().format(number).as_bytes(), out);
+    write_line(
+        kind,
+        number.format_into(&mut NumBuffer::new()).as_bytes(),
+        out,
+    );
 }
 
 #[cfg(test)]

@@ -30,7 +30,7 @@ const NAMES_MAX: u64 = 10_000;
 const ENTRIES_MAX: usize = 200_000;
 
 /// The owners' counts of one slot.
-type Answers = SmallVec<[(SlotCount, Vote); 3]>;
+type Answers = SmallVec<(SlotCount, Vote), 3>;
 
 impl Keyspace {
     /// Number of keys in a database.

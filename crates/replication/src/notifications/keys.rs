@@ -54,7 +54,7 @@ pub(super) struct Registration {
     pub(super) slot: Slot,
     pub(super) configuration: SlotConfiguration,
     /// The owners that this node can reach.
-    pub(super) asked: SmallVec<[NodeId; 3]>,
+    pub(super) asked: SmallVec<NodeId, 3>,
     /// Number of all owners, and how many of them store a write before it is acknowledged.
     pub(super) owners: usize,
     pub(super) write_quorum: usize,
@@ -95,7 +95,7 @@ enum Progress {
 #[derive(Default)]
 struct Unconfirmed {
     /// The answers of the owners so far.
-    revisions: SmallVec<[Option<Revision>; 3]>,
+    revisions: SmallVec<Option<Revision>, 3>,
     /// The highest report so far. A report can overtake the answers.
     reported: Option<Revision>,
     waiters: Vec<OnConfirmed>,
@@ -104,7 +104,7 @@ struct Unconfirmed {
 /// A watch that has ended, and must be removed at its owners.
 pub(super) struct Ended {
     pub(super) key: Bytes,
-    pub(super) owners: SmallVec<[NodeId; 3]>,
+    pub(super) owners: SmallVec<NodeId, 3>,
     /// Whether it has ended because a change could be missed.
     pub(super) is_lost: bool,
 }

@@ -30,7 +30,7 @@ struct Reports {
     settled: Option<Revision>,
     newest: Revision,
     /// The owners that have reported `newest`.
-    owners: SmallVec<[NodeId; 3]>,
+    owners: SmallVec<NodeId, 3>,
 }
 
 pub(super) struct WatchedPrefixes {

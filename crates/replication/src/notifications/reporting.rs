@@ -27,7 +27,7 @@ use crate::{
 /// average, an owner has at most `cluster.replication_factor` times that number.
 const REPORTED_KEYS_FACTOR: usize = 8;
 
-type Nodes = SmallVec<[NodeId; 2]>;
+type Nodes = SmallVec<NodeId, 2>;
 
 /// The nodes that watch keys and prefixes on this node, including this node itself. Writes look their key up here
 /// without the lock of the notifications.

@@ -189,7 +189,7 @@ impl Chains {
 /// The pending keys of one chain. Drop this after the node has stored its own copies.
 pub struct PendingKeys<'a> {
     chains: &'a Chains,
-    entries: SmallVec<[u16; BATCH_KEYS_MAX]>,
+    entries: SmallVec<u16, BATCH_KEYS_MAX>,
     /// What each key has added to the state of its entry.
     unit: u64,
     began_millis: u64,
@@ -209,7 +209,7 @@ impl PendingKeys<'_> {
             _ => Some((state | FINGERPRINT) + self.unit),
         };
         if self.began_millis < entry.yields_until.load(SeqCst)
-            || entry.state.fetch_update(SeqCst, SeqCst, added).is_err()
+            || entry.state.try_update(SeqCst, SeqCst, added).is_err()
         {
             return false;
         }

@@ -25,7 +25,7 @@ impl WritePause {
     pub(super) fn begin(&self, now: Monotonic) {
         let end =
             |old| (old <= now.as_micros() as u64).then_some((now + PAUSE_MAX).as_micros() as u64);
-        _ = self.end_micros.fetch_update(SeqCst, SeqCst, end);
+        _ = self.end_micros.try_update(SeqCst, SeqCst, end);
     }
 
     pub(super) fn end(&self) {

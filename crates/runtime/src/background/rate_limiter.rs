@@ -330,7 +330,7 @@ mod tests {
     #[test]
     fn unused_time_does_not_accumulate() {
         let mut limiter = RateLimiter::new(MIB as u64, Budget::ample());
-        let hour = Duration::from_secs(3600);
+        let hour = Duration::from_hours(1);
         let wait = limiter.charge(MIB, QUICK, hour);
         assert!(wait > Duration::from_millis(900), "{wait:?}");
     }

@@ -256,7 +256,7 @@ mod tests {
             parameters.not_after = rcgen::date_time_ymd(year, 5, 18);
             let key = rcgen::KeyPair::generate().unwrap();
             let certificate = parameters.self_signed(&key).unwrap();
-            let day = Duration::from_secs(24 * 60 * 60);
+            let day = Duration::from_hours(24);
             assert_eq!(expiry(certificate.der()), Ok(days * day));
             assert!(expiry(&certificate.der()[..100].into()).is_err());
         }

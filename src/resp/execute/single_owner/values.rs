@@ -81,7 +81,7 @@ impl Route {
         if names.len() > KEYS_MAX {
             return None;
         }
-        let mut keys = SmallVec::<[Key; USUAL_KEYS]>::with_capacity(names.len());
+        let mut keys = SmallVec::<Key, USUAL_KEYS>::with_capacity(names.len());
         for name in names {
             keys.push(key_of(&self.guard.limits, database, name.clone()).ok()?);
         }
@@ -110,10 +110,10 @@ impl Route {
             let value = Some(value_of(value.clone())).filter(|it| self.guard.is_small(it))?;
             values.push((key, (value, None)));
         }
-        let mut hashes: SmallVec<[u64; USUAL_KEYS]> =
+        let mut hashes: SmallVec<u64, USUAL_KEYS> =
             values.iter().map(|(key, _)| key.hash()).collect();
         hashes.sort_unstable();
-        if hashes.windows(2).any(|pair| pair[0] == pair[1]) {
+        if hashes.array_windows().any(|[one, other]| one == other) {
             return None;
         }
         owner.overwrite(&values)

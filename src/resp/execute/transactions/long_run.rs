@@ -31,7 +31,7 @@ pub(super) fn start(
     guard.metrics.long_runs.inc();
     let workers = guard.coordinator.workers();
     let ((want, wanted), (end, ended)) = (mpsc::channel(1), oneshot::channel());
-    state.workspace.wanted = Some(want).filter(|_| waits && workers.has_compute_threads());
+    state.workspace.wanted = (waits && workers.has_compute_threads()).then_some(want);
     workers.compute(Box::new(move || {
         state.work.begin_run(false);
         let (results, mut state) = group.run(state);

@@ -73,7 +73,7 @@ pub(in crate::store) fn prefetch_all(places: &[(&Shard, Position)], purpose: Pre
         sum ^ shard.prefetch_cells(*at, purpose)
     });
     let records = places.iter().map(|(shard, at)| shard.likely_record(*at));
-    for record in records.collect::<SmallVec<[_; PREFETCHED_KEYS]>>() {
+    for record in records.collect::<SmallVec<_, PREFETCHED_KEYS>>() {
         loaded ^= match purpose {
             Prefetch::Version => prefetch_head(record),
             Prefetch::Read | Prefetch::Write | Prefetch::Update => prefetch(record),

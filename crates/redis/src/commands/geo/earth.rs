@@ -78,7 +78,7 @@ impl Point {
         let hash = self.hash(90.0);
         (1..=10)
             .map(|letter| LETTERS[(hash >> (2 * BITS - 5 * letter) & 31) as usize])
-            .chain([b'0'])
+            .chain(*b"0")
             .collect()
     }
 

@@ -25,8 +25,8 @@ pub(in crate::coordinator) struct Dispatch<'a> {
     deadline: Monotonic,
     /// The most operations that a group can get.
     capacity: usize,
-    health: SmallVec<[(NodeId, PeerHealth); 4]>,
-    groups: SmallVec<[(Destination, Vec<Operation>); 4]>,
+    health: SmallVec<(NodeId, PeerHealth), 4>,
+    groups: SmallVec<(Destination, Vec<Operation>), 4>,
 }
 
 /// An owner, and whether a quorum probably needs its answers.

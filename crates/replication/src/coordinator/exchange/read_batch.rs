@@ -29,8 +29,8 @@ pub(in crate::coordinator) struct ReadBatch {
     pub(in crate::coordinator) has_own_copies: bool,
     /// The part of `places` that each operation asks for. The position byte of a token is an index into this list. It fits,
     /// because each owner is asked at most once for each key.
-    operations: SmallVec<[Range<u8>; 8]>,
-    places: SmallVec<[Place; 64]>,
+    operations: SmallVec<Range<u8>, 8>,
+    places: SmallVec<Place, 64>,
 }
 
 impl ReadBatch {
@@ -58,7 +58,7 @@ impl ReadBatch {
     /// Registers an operation that asks for these places. Returns the position byte of its token.
     pub(in crate::coordinator) fn add_operation(&mut self, places: &[Place]) -> u8 {
         let start = self.places.len() as u8;
-        self.places.extend_from_slice(places);
+        self.places.extend_from_slice_copy(places);
         self.operations.push(start..self.places.len() as u8);
         (self.operations.len() - 1) as u8
     }

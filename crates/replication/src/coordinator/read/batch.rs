@@ -78,7 +78,7 @@ struct Plan {
 #[derive(Default)]
 struct Plans {
     plans: Vec<Plan>,
-    of_keys: SmallVec<[(Slot, u8); BATCH_KEYS_MAX]>,
+    of_keys: SmallVec<(Slot, u8), BATCH_KEYS_MAX>,
 }
 
 impl Plans {

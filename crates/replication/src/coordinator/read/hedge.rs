@@ -69,7 +69,7 @@ impl HedgeBudget {
     /// which later reads repay.
     pub(super) fn spend(&self, reads: u8) -> bool {
         self.saved
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |saved| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |saved| {
                 (saved >= HEDGE_COST).then(|| saved - HEDGE_COST * i64::from(reads))
             })
             .is_ok()

@@ -19,13 +19,13 @@ pub(super) struct OwnerReads {
     /// The most reads that a group can get.
     capacity: usize,
     avoids_transactions: bool,
-    groups: SmallVec<[Group; 3]>,
+    groups: SmallVec<Group, 3>,
 }
 
 struct Group {
     owner: NodeId,
     reads: Vec<KeyRead>,
-    places: SmallVec<[Place; BATCH_KEYS_MAX]>,
+    places: SmallVec<Place, BATCH_KEYS_MAX>,
 }
 
 impl OwnerReads {

@@ -219,7 +219,7 @@ impl DistributedTransaction<'_> {
         }
         let (recorder, lease) = (self.round_recorder(), self.lease_of(answer.round));
         let attempt = RequestAttempt {
-            ballot: Some(&answer.ballot).filter(|_| answer.round != Round::Lease),
+            ballot: (answer.round != Round::Lease).then_some(&answer.ballot),
             lease: lease.as_ref(),
             ..RequestAttempt::new(&answer.placement, key, self.round_options(), &recorder)
         };

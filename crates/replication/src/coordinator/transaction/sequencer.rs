@@ -36,7 +36,7 @@ use crate::{
 };
 
 /// A reply record expires after this time.
-const REPLY_RECORD_LIFE: Duration = Duration::from_secs(600);
+const REPLY_RECORD_LIFE: Duration = Duration::from_mins(10);
 
 /// Executes the transactions of another node. Returns `false` if it does not take them.
 type Executor = Box<dyn Fn(ReceivedForward) -> bool + Send + Sync>;

@@ -94,7 +94,7 @@ impl SingleOwner<'_> {
                 keeps_expiry: change.is_some_and(|change| change.keeps_expiry),
             })
         });
-        let local: SmallVec<[LocalKey<'_>; 4]> = local
+        let local: SmallVec<LocalKey<'_>, 4> = local
             .collect::<Option<_>>()
             .ok_or(NotCommitted::NeedsRounds)?;
         let version = self.context.version_at(self.wall_millis());

@@ -58,7 +58,10 @@ async fn only_refused_hints_are_retried_after_growing_pauses() {
     let sends = world.peers.sends_of(PEER, "ahead");
     let sends_max = attempts_within(HALF_A_MINUTE);
     assert!((5..=sends_max).contains(&sends.len()), "{sends:?}");
-    let pauses: Vec<_> = sends.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    let pauses: Vec<_> = sends
+        .array_windows()
+        .map(|[last, next]| *next - *last)
+        .collect();
     assert!(
         pauses
             .iter()

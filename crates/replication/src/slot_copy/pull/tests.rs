@@ -77,7 +77,10 @@ async fn a_failed_page_is_requested_again_after_growing_pauses() {
         (10..=Backoff::attempts_within(HALF_A_MINUTE, RETRY_PAUSE_MAX)).contains(&failed),
         "{failed}"
     );
-    let pauses: Vec<_> = asked.windows(2).map(|pair| pair[1] - pair[0]).collect();
+    let pauses: Vec<_> = asked
+        .array_windows()
+        .map(|[last, next]| *next - *last)
+        .collect();
     assert!(
         pauses.iter().all(|pause| *pause <= RETRY_PAUSE_MAX),
         "{pauses:?}"

@@ -366,7 +366,7 @@ fn read_options(
 }
 
 /// Appends `Write.receipts`, and `Write.proposal` if there is a base.
-fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<[u8; 512]>) {
+fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<u8, 512>) {
     let versions = |versions: [Version; 3]| {
         let mut fields = Head::<72>::new();
         for (number, version) in (1..).zip(versions).filter(|it| it.1 != Version::default()) {
@@ -384,7 +384,7 @@ fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<[u8; 512
         begin.length(4, fields.length + replies.len());
         (begin, fields, replies)
     });
-    let receipts = SmallVec::<[_; 2]>::from_iter(receipts);
+    let receipts = SmallVec::<_, 2>::from_iter(receipts);
     let head = versions([list.ballot, list.since, list.plain]);
     let bytes = head.length
         + receipts
@@ -394,12 +394,12 @@ fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<[u8; 512
     let mut begin = Head::<8>::new();
     begin.length(8, bytes);
     out.reserve(bytes + BASE_BYTES_MAX);
-    out.extend_from_slice(begin.bytes());
-    out.extend_from_slice(head.bytes());
+    out.extend_from_slice_copy(begin.bytes());
+    out.extend_from_slice_copy(head.bytes());
     for (begin, fields, replies) in &receipts {
         [begin.bytes(), fields.bytes(), replies]
             .iter()
-            .for_each(|part| out.extend_from_slice(part));
+            .for_each(|part| out.extend_from_slice_copy(part));
     }
     if let Some(base) = base.map(proposals::encode_base) {
         let mut fields = Head::<BASE_BYTES_MAX>::new();
@@ -408,13 +408,13 @@ fn put_list(list: &ReceiptList, base: Option<&Base>, out: &mut SmallVec<[u8; 512
             .zip([base.stamp, base.writer, base.list_stamp, base.list_writer])
             .for_each(|(number, it)| fields.fixed(number, it));
         out.extend([9 << 3 | LENGTH, fields.length as u8]);
-        out.extend_from_slice(fields.bytes());
+        out.extend_from_slice_copy(fields.bytes());
     }
 }
 
 /// Copies the replies, so that a stored list does not keep its whole message allocated.
 fn read_list(mut fields: Fields<'_>) -> Result<Arc<ReceiptList>, Malformed> {
-    let ([ballot, since, plain], mut receipts) = (fields.versions()?, SmallVec::<[_; 4]>::new());
+    let ([ballot, since, plain], mut receipts) = (fields.versions()?, SmallVec::<_, 4>::new());
     while let Some(mut receipt) = fields.message(4)? {
         let [id, ballot, plain] = receipt.versions()?;
         let replies = receipt

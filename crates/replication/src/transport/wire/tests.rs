@@ -1,6 +1,6 @@
 use bytes::BytesMut;
 use proptest::prelude::*;
-use prost::{Message as _, encoding};
+use prost::encoding;
 
 use super::*;
 use crate::store::Holder;

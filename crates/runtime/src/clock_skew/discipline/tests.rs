@@ -81,7 +81,7 @@ fn a_wrong_wall_clock_moves_its_node_only_within_the_limit() {
         for right in [vec![0], vec![0, 0], vec![0, 0, 0, 0]] {
             let walls = [vec![wrong], right].concat();
             let mut nodes = Nodes::new(&walls, &vec![0; walls.len()]);
-            nodes.run_for(Duration::from_secs(3_600));
+            nodes.run_for(Duration::from_hours(1));
             assert!(nodes.spread() <= APART_MILLIS + 1, "{:?}", nodes.times);
             assert!(
                 nodes.times[1..]
@@ -118,7 +118,7 @@ fn a_cluster_is_slewed_together() {
     nodes.run_for(Duration::from_secs(1_000));
     assert!(nodes.spread() <= APART_MILLIS);
     assert!((nodes.times[0] - (MINUTE - 1_000)).abs() <= APART_MILLIS);
-    nodes.run_for(Duration::from_secs(60 * 1_000));
+    nodes.run_for(Duration::from_mins(1000));
     assert!(nodes.times.iter().all(|time| time.abs() <= NOISE_MILLIS));
 }
 
@@ -175,7 +175,7 @@ proptest! {
         for walls in steps {
             cluster.walls = walls[..nodes].to_vec();
             let before = cluster.times.clone();
-            cluster.run_for(Duration::from_secs(600));
+            cluster.run_for(Duration::from_mins(10));
             prop_assert!(cluster.spread() <= OFFSET_MAX_MILLIS as i64, "{:?}", cluster.times);
             for (before, now) in before.iter().zip(&cluster.times) {
                 prop_assert!((now - before).abs() <= 600 + 2 * FOLLOWED_MILLIS, "{before} {now}");

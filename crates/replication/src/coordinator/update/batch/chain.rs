@@ -42,8 +42,7 @@ impl UpdateCoordinator {
 
         let mut pending = self.context.chains.begin(self.context.clock.monotonic());
         let count = proposed.partition_point(|it| it.index < end);
-        let links = accepts[..count].windows(2).take_while(|pair| {
-            let (last, next) = (&pair[0], &pair[1]);
+        let links = accepts[..count].array_windows().take_while(|[last, next]| {
             can_share_chain(&last.placement.configuration, &next.placement.configuration)
                 && pending.add(&last.key, last.record.version)
         });
