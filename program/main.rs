@@ -59,19 +59,33 @@ fn allocator_figures() -> Option<shard_cache::telemetry::AllocatorFigures> {
 /// Makes every jemalloc arena return its unused pages to the system, by briefly setting its decay time (how long it
 /// keeps unused pages) to 0.
 #[cfg(feature = "profiling")]
+#[expect(
+    unsafe_code,
+    reason = "the library cannot check the types of jemalloc's controls"
+)]
 fn purge() {
-    use tikv_jemalloc_ctl::{Access, AsName as _};
+    use tikv_jemalloc_ctl::{Access as _, Name};
+    // SAFETY: These controls are an `ssize_t` and an `unsigned`, and any thread may read them.
+    let (decay, arenas) = unsafe {
+        (
+            Name::<isize>::from_c_str(c"arenas.dirty_decay_ms"),
+            Name::<u32>::from_c_str(c"arenas.narenas"),
+        )
+    };
     // Afterwards, each arena gets the default decay time for new arenas. Saving and restoring the arena's own value
     // would be wrong, because a concurrent purge may have just set it to 0.
-    let Ok(default_decay) = Access::<isize>::read("arenas.dirty_decay_ms\0".name()) else {
+    let Ok(default_decay) = decay.and_then(|it| it.read()) else {
         return;
     };
-    let arenas = Access::<u32>::read("arenas.narenas\0".name()).unwrap_or_default();
-    for arena in 0..arenas {
-        let decay = format!("arena.{arena}.dirty_decay_ms\0");
+    for arena in 0..arenas.and_then(|it| it.read()).unwrap_or_default() {
+        let name = format!("arena.{arena}.dirty_decay_ms\0");
+        // SAFETY: This control is an `ssize_t`. Any thread may write it, and jemalloc rejects invalid values.
+        let decay = unsafe { Name::<isize>::new(name.as_bytes()) };
         // This fails for arenas that are not in use yet.
-        if decay.as_str().name().write(0_isize).is_ok() {
-            let _ = decay.as_str().name().write(default_decay);
+        if let Ok(decay) = decay
+            && decay.write(0).is_ok()
+        {
+            let _ = decay.write(default_decay);
         }
     }
 }

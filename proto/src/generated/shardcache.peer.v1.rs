@@ -46,10 +46,7 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(
-        oneof = "operation::Kind",
-        tags = "6, 7, 8, 9, 11, 13, 14, 15, 16, 17, 18"
-    )]
+    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 11, 13, 14, 15, 16, 17, 18")]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -134,7 +131,17 @@ pub struct Write {
 }
 /// Nested message and enum types in `Write`.
 pub mod write {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Rule {
         None = 0,
@@ -187,7 +194,17 @@ pub struct Base {
 }
 /// Nested message and enum types in `Base`.
 pub mod base {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         /// The key has no record. The version is a mark, or 0.
@@ -353,7 +370,15 @@ pub mod forward {
     /// Nested message and enum types in `Plain`.
     pub mod plain {
         #[derive(
-            Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration,
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
         )]
         #[repr(i32)]
         pub enum Kind {
@@ -711,7 +736,17 @@ pub mod updated {
         #[prost(message, optional, tag = "12")]
         pub staged_reply: ::core::option::Option<super::Ballot>,
     }
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Outcome {
         /// The update may have been applied or not.
@@ -853,7 +888,17 @@ pub mod function {
         pub verified_millis: u64,
     }
     /// How the commands belong together. Several replies are encoded one after the other, each behind its length in four bytes.
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Replies {
         /// There is only one command.
@@ -905,7 +950,17 @@ pub struct Record {
 }
 /// Nested message and enum types in `Record`.
 pub mod record {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Tombstone = 0,
@@ -1017,7 +1072,17 @@ pub struct Reply {
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Outcome {
         Unknown = 0,
@@ -1246,7 +1311,17 @@ pub struct FetchRequest {
 }
 /// Nested message and enum types in `FetchRequest`.
 pub mod fetch_request {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Part {
         /// The patches since a version that the sender has, or else the whole value if it is small, or else its outline.
@@ -1604,10 +1679,7 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(
-        oneof = "survey_request::Subject",
-        tags = "7, 8, 9, 10, 11, 12, 14, 13"
-    )]
+    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12, 14, 13")]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
@@ -1623,7 +1695,15 @@ pub mod survey_request {
     /// Nested message and enum types in `Journal`.
     pub mod journal {
         #[derive(
-            Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration,
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
         )]
         #[repr(i32)]
         pub enum Step {
@@ -1975,7 +2055,17 @@ pub struct Topic {
 }
 /// Nested message and enum types in `Topic`.
 pub mod topic {
-    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
     #[repr(i32)]
     pub enum Kind {
         Channel = 0,
@@ -2124,10 +2214,11 @@ pub mod peer_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct PeerClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -2158,18 +2249,22 @@ pub mod peer_client {
             let inner = tonic::client::Grpc::with_origin(inner, origin);
             Self { inner }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> PeerClient<InterceptedService<T, F>>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> PeerClient<InterceptedService<T, F>>
         where
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             PeerClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -2208,12 +2303,22 @@ pub mod peer_client {
         pub async fn push_pull(
             &mut self,
             request: impl tonic::IntoRequest<super::PushPullRequest>,
-        ) -> std::result::Result<tonic::Response<super::PushPullResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PushPullResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/PushPull");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/PushPull",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "PushPull"));
@@ -2223,12 +2328,22 @@ pub mod peer_client {
         pub async fn pull_slots(
             &mut self,
             request: impl tonic::IntoRequest<super::PullSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::PullSlotsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::PullSlotsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/PullSlots");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/PullSlots",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "PullSlots"));
@@ -2238,14 +2353,22 @@ pub mod peer_client {
         pub async fn exchange_slots(
             &mut self,
             request: impl tonic::IntoRequest<super::ExchangeSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExchangeSlotsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeSlotsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/ExchangeSlots");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/ExchangeSlots",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "ExchangeSlots"));
@@ -2255,14 +2378,22 @@ pub mod peer_client {
         pub async fn compare_slots(
             &mut self,
             request: impl tonic::IntoRequest<super::CompareSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CompareSlotsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::CompareSlotsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path =
-                http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/CompareSlots");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/CompareSlots",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "CompareSlots"));
@@ -2273,11 +2404,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::SurveyRequest>,
         ) -> std::result::Result<tonic::Response<super::SurveyResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Survey");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Survey",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Survey"));
@@ -2288,11 +2426,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::FetchRequest>,
         ) -> std::result::Result<tonic::Response<super::FetchResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Fetch");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Fetch",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Fetch"));
@@ -2302,12 +2447,22 @@ pub mod peer_client {
         pub async fn deliver(
             &mut self,
             request: impl tonic::IntoRequest<super::DeliverRequest>,
-        ) -> std::result::Result<tonic::Response<super::DeliverResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DeliverResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Deliver");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Deliver",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Deliver"));
@@ -2318,11 +2473,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::NotifyRequest>,
         ) -> std::result::Result<tonic::Response<super::NotifyResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Notify");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Notify",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Notify"));
@@ -2333,11 +2495,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReportRequest>,
         ) -> std::result::Result<tonic::Response<super::ReportResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Report");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Report",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Report"));
@@ -2348,11 +2517,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::DrainRequest>,
         ) -> std::result::Result<tonic::Response<super::DrainResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Drain");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Drain",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Drain"));
@@ -2364,11 +2540,18 @@ pub mod peer_client {
             &mut self,
             request: impl tonic::IntoRequest<super::Introduction>,
         ) -> std::result::Result<tonic::Response<super::Introduction>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.peer.v1.Peer/Introduce");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.peer.v1.Peer/Introduce",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.peer.v1.Peer", "Introduce"));
@@ -2383,7 +2566,8 @@ pub mod peer_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with PeerServer.
@@ -2393,22 +2577,34 @@ pub mod peer_server {
         async fn push_pull(
             &self,
             request: tonic::Request<super::PushPullRequest>,
-        ) -> std::result::Result<tonic::Response<super::PushPullResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PushPullResponse>,
+            tonic::Status,
+        >;
         /// Returns a page of the records of some slots to a joining node.
         async fn pull_slots(
             &self,
             request: tonic::Request<super::PullSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::PullSlotsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::PullSlotsResponse>,
+            tonic::Status,
+        >;
         /// Slot reconfiguration: exchanges the state of some slots, and answers pulls.
         async fn exchange_slots(
             &self,
             request: tonic::Request<super::ExchangeSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ExchangeSlotsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ExchangeSlotsResponse>,
+            tonic::Status,
+        >;
         /// Anti-entropy repair: returns the slots that both nodes own, but whose data differs.
         async fn compare_slots(
             &self,
             request: tonic::Request<super::CompareSlotsRequest>,
-        ) -> std::result::Result<tonic::Response<super::CompareSlotsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::CompareSlotsResponse>,
+            tonic::Status,
+        >;
         /// Queries many slots of one owner at once.
         async fn survey(
             &self,
@@ -2467,7 +2663,10 @@ pub mod peer_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -2522,15 +2721,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/PushPull" => {
                     #[allow(non_camel_case_types)]
                     struct PushPullSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::PushPullRequest> for PushPullSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::PushPullRequest>
+                    for PushPullSvc<T> {
                         type Response = super::PushPullResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PushPullRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::push_pull(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::push_pull(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2559,15 +2764,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/PullSlots" => {
                     #[allow(non_camel_case_types)]
                     struct PullSlotsSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::PullSlotsRequest> for PullSlotsSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::PullSlotsRequest>
+                    for PullSlotsSvc<T> {
                         type Response = super::PullSlotsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::PullSlotsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::pull_slots(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::pull_slots(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2596,16 +2807,23 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/ExchangeSlots" => {
                     #[allow(non_camel_case_types)]
                     struct ExchangeSlotsSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ExchangeSlotsRequest> for ExchangeSlotsSvc<T> {
+                    impl<
+                        T: Peer,
+                    > tonic::server::UnaryService<super::ExchangeSlotsRequest>
+                    for ExchangeSlotsSvc<T> {
                         type Response = super::ExchangeSlotsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ExchangeSlotsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Peer>::exchange_slots(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::exchange_slots(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2634,16 +2852,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/CompareSlots" => {
                     #[allow(non_camel_case_types)]
                     struct CompareSlotsSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::CompareSlotsRequest> for CompareSlotsSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::CompareSlotsRequest>
+                    for CompareSlotsSvc<T> {
                         type Response = super::CompareSlotsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::CompareSlotsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Peer>::compare_slots(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::compare_slots(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2672,15 +2895,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Survey" => {
                     #[allow(non_camel_case_types)]
                     struct SurveySvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::SurveyRequest> for SurveySvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::SurveyRequest>
+                    for SurveySvc<T> {
                         type Response = super::SurveyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SurveyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::survey(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::survey(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2709,15 +2938,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Fetch" => {
                     #[allow(non_camel_case_types)]
                     struct FetchSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::FetchRequest> for FetchSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::FetchRequest>
+                    for FetchSvc<T> {
                         type Response = super::FetchResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::FetchRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::fetch(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::fetch(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2746,15 +2981,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Deliver" => {
                     #[allow(non_camel_case_types)]
                     struct DeliverSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::DeliverRequest> for DeliverSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::DeliverRequest>
+                    for DeliverSvc<T> {
                         type Response = super::DeliverResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DeliverRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::deliver(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::deliver(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2783,15 +3024,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Notify" => {
                     #[allow(non_camel_case_types)]
                     struct NotifySvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::NotifyRequest> for NotifySvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::NotifyRequest>
+                    for NotifySvc<T> {
                         type Response = super::NotifyResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::NotifyRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::notify(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::notify(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2820,15 +3067,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Report" => {
                     #[allow(non_camel_case_types)]
                     struct ReportSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest> for ReportSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::ReportRequest>
+                    for ReportSvc<T> {
                         type Response = super::ReportResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReportRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::report(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::report(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2857,15 +3110,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Drain" => {
                     #[allow(non_camel_case_types)]
                     struct DrainSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::DrainRequest> for DrainSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::DrainRequest>
+                    for DrainSvc<T> {
                         type Response = super::DrainResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DrainRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::drain(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::drain(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2894,15 +3153,21 @@ pub mod peer_server {
                 "/shardcache.peer.v1.Peer/Introduce" => {
                     #[allow(non_camel_case_types)]
                     struct IntroduceSvc<T: Peer>(pub Arc<T>);
-                    impl<T: Peer> tonic::server::UnaryService<super::Introduction> for IntroduceSvc<T> {
+                    impl<T: Peer> tonic::server::UnaryService<super::Introduction>
+                    for IntroduceSvc<T> {
                         type Response = super::Introduction;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::Introduction>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Peer>::introduce(&inner, request).await };
+                            let fut = async move {
+                                <T as Peer>::introduce(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -2928,19 +3193,25 @@ pub mod peer_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }

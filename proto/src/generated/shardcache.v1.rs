@@ -509,10 +509,11 @@ pub mod cluster_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct ClusterClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -551,13 +552,14 @@ pub mod cluster_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             ClusterClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -597,11 +599,18 @@ pub mod cluster_client {
             &mut self,
             request: impl tonic::IntoRequest<super::StatusRequest>,
         ) -> std::result::Result<tonic::Response<super::StatusResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Cluster/Status");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/Status",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "Status"));
@@ -611,12 +620,22 @@ pub mod cluster_client {
         pub async fn members(
             &mut self,
             request: impl tonic::IntoRequest<super::MembersRequest>,
-        ) -> std::result::Result<tonic::Response<super::MembersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::MembersResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Cluster/Members");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/Members",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "Members"));
@@ -627,11 +646,18 @@ pub mod cluster_client {
             &mut self,
             request: impl tonic::IntoRequest<super::OwnersRequest>,
         ) -> std::result::Result<tonic::Response<super::OwnersResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Cluster/Owners");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/Owners",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "Owners"));
@@ -642,12 +668,22 @@ pub mod cluster_client {
         pub async fn history(
             &mut self,
             request: impl tonic::IntoRequest<super::HistoryRequest>,
-        ) -> std::result::Result<tonic::Response<super::HistoryResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::HistoryResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Cluster/History");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/History",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "History"));
@@ -658,11 +694,18 @@ pub mod cluster_client {
             &mut self,
             request: impl tonic::IntoRequest<super::UsageRequest>,
         ) -> std::result::Result<tonic::Response<super::UsageResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Cluster/Usage");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Cluster/Usage",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Cluster", "Usage"));
@@ -677,7 +720,8 @@ pub mod cluster_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with ClusterServer.
@@ -731,7 +775,10 @@ pub mod cluster_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -786,15 +833,21 @@ pub mod cluster_server {
                 "/shardcache.v1.Cluster/Status" => {
                     #[allow(non_camel_case_types)]
                     struct StatusSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest> for StatusSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::StatusRequest>
+                    for StatusSvc<T> {
                         type Response = super::StatusResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::StatusRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::status(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::status(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -823,15 +876,21 @@ pub mod cluster_server {
                 "/shardcache.v1.Cluster/Members" => {
                     #[allow(non_camel_case_types)]
                     struct MembersSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::MembersRequest> for MembersSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::MembersRequest>
+                    for MembersSvc<T> {
                         type Response = super::MembersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::MembersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::members(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::members(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -860,15 +919,21 @@ pub mod cluster_server {
                 "/shardcache.v1.Cluster/Owners" => {
                     #[allow(non_camel_case_types)]
                     struct OwnersSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::OwnersRequest> for OwnersSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::OwnersRequest>
+                    for OwnersSvc<T> {
                         type Response = super::OwnersResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::OwnersRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::owners(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::owners(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -897,15 +962,21 @@ pub mod cluster_server {
                 "/shardcache.v1.Cluster/History" => {
                     #[allow(non_camel_case_types)]
                     struct HistorySvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::HistoryRequest> for HistorySvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::HistoryRequest>
+                    for HistorySvc<T> {
                         type Response = super::HistoryResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::HistoryRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::history(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::history(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -934,15 +1005,21 @@ pub mod cluster_server {
                 "/shardcache.v1.Cluster/Usage" => {
                     #[allow(non_camel_case_types)]
                     struct UsageSvc<T: Cluster>(pub Arc<T>);
-                    impl<T: Cluster> tonic::server::UnaryService<super::UsageRequest> for UsageSvc<T> {
+                    impl<T: Cluster> tonic::server::UnaryService<super::UsageRequest>
+                    for UsageSvc<T> {
                         type Response = super::UsageResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::UsageRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Cluster>::usage(&inner, request).await };
+                            let fut = async move {
+                                <T as Cluster>::usage(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -968,19 +1045,25 @@ pub mod cluster_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
@@ -1214,10 +1297,11 @@ pub mod admin_client {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
-    use tonic::codegen::http::Uri;
     use tonic::codegen::*;
+    use tonic::codegen::http::Uri;
     #[derive(Debug, Clone)]
     pub struct AdminClient<T> {
         inner: tonic::client::Grpc<T>,
@@ -1256,13 +1340,14 @@ pub mod admin_client {
             F: tonic::service::Interceptor,
             T::ResponseBody: Default,
             T: tonic::codegen::Service<
-                    http::Request<tonic::body::Body>,
-                    Response = http::Response<
-                        <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
-                    >,
+                http::Request<tonic::body::Body>,
+                Response = http::Response<
+                    <T as tonic::client::GrpcService<tonic::body::Body>>::ResponseBody,
                 >,
-            <T as tonic::codegen::Service<http::Request<tonic::body::Body>>>::Error:
-                Into<StdError> + std::marker::Send + std::marker::Sync,
+            >,
+            <T as tonic::codegen::Service<
+                http::Request<tonic::body::Body>,
+            >>::Error: Into<StdError> + std::marker::Send + std::marker::Sync,
         {
             AdminClient::new(InterceptedService::new(inner, interceptor))
         }
@@ -1301,13 +1386,22 @@ pub mod admin_client {
         pub async fn safe_to_stop(
             &mut self,
             request: impl tonic::IntoRequest<super::SafeToStopRequest>,
-        ) -> std::result::Result<tonic::Response<super::SafeToStopResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SafeToStopResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/SafeToStop");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/SafeToStop",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "SafeToStop"));
@@ -1322,14 +1416,20 @@ pub mod admin_client {
             tonic::Response<tonic::codec::Streaming<super::DrainProgress>>,
             tonic::Status,
         > {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/Drain");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/Drain",
+            );
             let mut req = request.into_request();
-            req.extensions_mut()
-                .insert(GrpcMethod::new("shardcache.v1.Admin", "Drain"));
+            req.extensions_mut().insert(GrpcMethod::new("shardcache.v1.Admin", "Drain"));
             self.inner.server_streaming(req, path, codec).await
         }
         /// Removes failed members permanently. They leave the ring immediately, their memory counts as lost, and they can only
@@ -1339,11 +1439,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ForgetRequest>,
         ) -> std::result::Result<tonic::Response<super::ForgetResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/Forget");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/Forget",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "Forget"));
@@ -1354,13 +1461,22 @@ pub mod admin_client {
         pub async fn discard_ring(
             &mut self,
             request: impl tonic::IntoRequest<super::DiscardRingRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiscardRingResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardRingResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/DiscardRing");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/DiscardRing",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "DiscardRing"));
@@ -1371,13 +1487,22 @@ pub mod admin_client {
         pub async fn accept_losses(
             &mut self,
             request: impl tonic::IntoRequest<super::AcceptLossesRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcceptLossesResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptLossesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/AcceptLosses");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/AcceptLosses",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "AcceptLosses"));
@@ -1387,12 +1512,22 @@ pub mod admin_client {
         pub async fn list_hints(
             &mut self,
             request: impl tonic::IntoRequest<super::ListHintsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListHintsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::ListHintsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/ListHints");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/ListHints",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "ListHints"));
@@ -1402,12 +1537,22 @@ pub mod admin_client {
         pub async fn drop_hints(
             &mut self,
             request: impl tonic::IntoRequest<super::DropHintsRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropHintsResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DropHintsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/DropHints");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/DropHints",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "DropHints"));
@@ -1419,11 +1564,18 @@ pub mod admin_client {
             &mut self,
             request: impl tonic::IntoRequest<super::ReloadRequest>,
         ) -> std::result::Result<tonic::Response<super::ReloadResponse>, tonic::Status> {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/Reload");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/Reload",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "Reload"));
@@ -1433,13 +1585,22 @@ pub mod admin_client {
         pub async fn set_log_level(
             &mut self,
             request: impl tonic::IntoRequest<super::SetLogLevelRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetLogLevelResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::SetLogLevelResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/SetLogLevel");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/SetLogLevel",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "SetLogLevel"));
@@ -1450,13 +1611,22 @@ pub mod admin_client {
         pub async fn diagnostics(
             &mut self,
             request: impl tonic::IntoRequest<super::DiagnosticsRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiagnosticsResponse>, tonic::Status>
-        {
-            self.inner.ready().await.map_err(|e| {
-                tonic::Status::unknown(format!("Service was not ready: {}", e.into()))
-            })?;
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnosticsResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
             let codec = tonic_prost::ProstCodec::default();
-            let path = http::uri::PathAndQuery::from_static("/shardcache.v1.Admin/Diagnostics");
+            let path = http::uri::PathAndQuery::from_static(
+                "/shardcache.v1.Admin/Diagnostics",
+            );
             let mut req = request.into_request();
             req.extensions_mut()
                 .insert(GrpcMethod::new("shardcache.v1.Admin", "Diagnostics"));
@@ -1471,7 +1641,8 @@ pub mod admin_server {
         dead_code,
         missing_docs,
         clippy::wildcard_imports,
-        clippy::let_unit_value
+        clippy::let_unit_value,
+        clippy::double_must_use,
     )]
     use tonic::codegen::*;
     /// Generated trait containing gRPC methods that should be implemented for use with AdminServer.
@@ -1481,11 +1652,15 @@ pub mod admin_server {
         async fn safe_to_stop(
             &self,
             request: tonic::Request<super::SafeToStopRequest>,
-        ) -> std::result::Result<tonic::Response<super::SafeToStopResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SafeToStopResponse>,
+            tonic::Status,
+        >;
         /// Server streaming response type for the Drain method.
         type DrainStream: tonic::codegen::tokio_stream::Stream<
                 Item = std::result::Result<super::DrainProgress, tonic::Status>,
-            > + std::marker::Send
+            >
+            + std::marker::Send
             + 'static;
         /// Shuts the node down gracefully, like SIGTERM, and streams its progress until it exits. Cancelling the call does not
         /// stop the shutdown.
@@ -1505,23 +1680,35 @@ pub mod admin_server {
         async fn discard_ring(
             &self,
             request: tonic::Request<super::DiscardRingRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiscardRingResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DiscardRingResponse>,
+            tonic::Status,
+        >;
         /// Resets lost slots, so that they accept requests again without their data. Applies to slots that are lost now or
         /// within a minute. Only has an effect with cluster.on_loss: manual.
         async fn accept_losses(
             &self,
             request: tonic::Request<super::AcceptLossesRequest>,
-        ) -> std::result::Result<tonic::Response<super::AcceptLossesResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::AcceptLossesResponse>,
+            tonic::Status,
+        >;
         /// Lists the hints that this node keeps for other members. Allowed for all clients.
         async fn list_hints(
             &self,
             request: tonic::Request<super::ListHintsRequest>,
-        ) -> std::result::Result<tonic::Response<super::ListHintsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::ListHintsResponse>,
+            tonic::Status,
+        >;
         /// Drops the hints for one member, or for all. The members lack these records until anti-entropy repair finds them.
         async fn drop_hints(
             &self,
             request: tonic::Request<super::DropHintsRequest>,
-        ) -> std::result::Result<tonic::Response<super::DropHintsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DropHintsResponse>,
+            tonic::Status,
+        >;
         /// Reloads the node's configuration, like SIGHUP. Applies all changes that are possible at run time. If the
         /// configuration is invalid, it applies none.
         async fn reload(
@@ -1532,13 +1719,19 @@ pub mod admin_server {
         async fn set_log_level(
             &self,
             request: tonic::Request<super::SetLogLevelRequest>,
-        ) -> std::result::Result<tonic::Response<super::SetLogLevelResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::SetLogLevelResponse>,
+            tonic::Status,
+        >;
         /// Returns the node's metrics, configuration, recent log lines and profiles, for a bug report. They contain no keys,
         /// values or secrets. Requires the same permission as calls that change something.
         async fn diagnostics(
             &self,
             request: tonic::Request<super::DiagnosticsRequest>,
-        ) -> std::result::Result<tonic::Response<super::DiagnosticsResponse>, tonic::Status>;
+        ) -> std::result::Result<
+            tonic::Response<super::DiagnosticsResponse>,
+            tonic::Status,
+        >;
     }
     #[derive(Debug)]
     pub struct AdminServer<T> {
@@ -1561,7 +1754,10 @@ pub mod admin_server {
                 max_encoding_message_size: None,
             }
         }
-        pub fn with_interceptor<F>(inner: T, interceptor: F) -> InterceptedService<Self, F>
+        pub fn with_interceptor<F>(
+            inner: T,
+            interceptor: F,
+        ) -> InterceptedService<Self, F>
         where
             F: tonic::service::Interceptor,
         {
@@ -1616,16 +1812,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/SafeToStop" => {
                     #[allow(non_camel_case_types)]
                     struct SafeToStopSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::SafeToStopRequest> for SafeToStopSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::SafeToStopRequest>
+                    for SafeToStopSvc<T> {
                         type Response = super::SafeToStopResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SafeToStopRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::safe_to_stop(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::safe_to_stop(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1654,17 +1855,24 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/Drain" => {
                     #[allow(non_camel_case_types)]
                     struct DrainSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::ServerStreamingService<super::DrainRequest> for DrainSvc<T> {
+                    impl<
+                        T: Admin,
+                    > tonic::server::ServerStreamingService<super::DrainRequest>
+                    for DrainSvc<T> {
                         type Response = super::DrainProgress;
                         type ResponseStream = T::DrainStream;
-                        type Future =
-                            BoxFuture<tonic::Response<Self::ResponseStream>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::ResponseStream>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DrainRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::drain(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::drain(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1693,15 +1901,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/Forget" => {
                     #[allow(non_camel_case_types)]
                     struct ForgetSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ForgetRequest> for ForgetSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::ForgetRequest>
+                    for ForgetSvc<T> {
                         type Response = super::ForgetResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ForgetRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::forget(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::forget(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1730,16 +1944,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/DiscardRing" => {
                     #[allow(non_camel_case_types)]
                     struct DiscardRingSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DiscardRingRequest> for DiscardRingSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DiscardRingRequest>
+                    for DiscardRingSvc<T> {
                         type Response = super::DiscardRingResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiscardRingRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::discard_ring(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::discard_ring(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1768,16 +1987,23 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/AcceptLosses" => {
                     #[allow(non_camel_case_types)]
                     struct AcceptLossesSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::AcceptLossesRequest> for AcceptLossesSvc<T> {
+                    impl<
+                        T: Admin,
+                    > tonic::server::UnaryService<super::AcceptLossesRequest>
+                    for AcceptLossesSvc<T> {
                         type Response = super::AcceptLossesResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::AcceptLossesRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::accept_losses(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::accept_losses(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1806,16 +2032,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/ListHints" => {
                     #[allow(non_camel_case_types)]
                     struct ListHintsSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ListHintsRequest> for ListHintsSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::ListHintsRequest>
+                    for ListHintsSvc<T> {
                         type Response = super::ListHintsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ListHintsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::list_hints(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::list_hints(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1844,16 +2075,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/DropHints" => {
                     #[allow(non_camel_case_types)]
                     struct DropHintsSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DropHintsRequest> for DropHintsSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DropHintsRequest>
+                    for DropHintsSvc<T> {
                         type Response = super::DropHintsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DropHintsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::drop_hints(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::drop_hints(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1882,15 +2118,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/Reload" => {
                     #[allow(non_camel_case_types)]
                     struct ReloadSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::ReloadRequest> for ReloadSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::ReloadRequest>
+                    for ReloadSvc<T> {
                         type Response = super::ReloadResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::ReloadRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut = async move { <T as Admin>::reload(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::reload(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1919,16 +2161,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/SetLogLevel" => {
                     #[allow(non_camel_case_types)]
                     struct SetLogLevelSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::SetLogLevelRequest> for SetLogLevelSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::SetLogLevelRequest>
+                    for SetLogLevelSvc<T> {
                         type Response = super::SetLogLevelResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::SetLogLevelRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::set_log_level(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::set_log_level(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1957,16 +2204,21 @@ pub mod admin_server {
                 "/shardcache.v1.Admin/Diagnostics" => {
                     #[allow(non_camel_case_types)]
                     struct DiagnosticsSvc<T: Admin>(pub Arc<T>);
-                    impl<T: Admin> tonic::server::UnaryService<super::DiagnosticsRequest> for DiagnosticsSvc<T> {
+                    impl<T: Admin> tonic::server::UnaryService<super::DiagnosticsRequest>
+                    for DiagnosticsSvc<T> {
                         type Response = super::DiagnosticsResponse;
-                        type Future = BoxFuture<tonic::Response<Self::Response>, tonic::Status>;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
                         fn call(
                             &mut self,
                             request: tonic::Request<super::DiagnosticsRequest>,
                         ) -> Self::Future {
                             let inner = Arc::clone(&self.0);
-                            let fut =
-                                async move { <T as Admin>::diagnostics(&inner, request).await };
+                            let fut = async move {
+                                <T as Admin>::diagnostics(&inner, request).await
+                            };
                             Box::pin(fut)
                         }
                     }
@@ -1992,19 +2244,25 @@ pub mod admin_server {
                     };
                     Box::pin(fut)
                 }
-                _ => Box::pin(async move {
-                    let mut response = http::Response::new(tonic::body::Body::default());
-                    let headers = response.headers_mut();
-                    headers.insert(
-                        tonic::Status::GRPC_STATUS,
-                        (tonic::Code::Unimplemented as i32).into(),
-                    );
-                    headers.insert(
-                        http::header::CONTENT_TYPE,
-                        tonic::metadata::GRPC_CONTENT_TYPE,
-                    );
-                    Ok(response)
-                }),
+                _ => {
+                    Box::pin(async move {
+                        let mut response = http::Response::new(
+                            tonic::body::Body::default(),
+                        );
+                        let headers = response.headers_mut();
+                        headers
+                            .insert(
+                                tonic::Status::GRPC_STATUS,
+                                (tonic::Code::Unimplemented as i32).into(),
+                            );
+                        headers
+                            .insert(
+                                http::header::CONTENT_TYPE,
+                                tonic::metadata::GRPC_CONTENT_TYPE,
+                            );
+                        Ok(response)
+                    })
+                }
             }
         }
     }
