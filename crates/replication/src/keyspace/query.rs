@@ -1,7 +1,7 @@
 //! Queries owners about many slots at once. A *tally* counts their answers for each slot. The *nearest* owner is the
 //! one that this node prefers: itself if it is an owner, and otherwise a reachable peer (see `distance`).
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use shard_cache_membership::identity::NodeId;
@@ -114,8 +114,11 @@ impl Keyspace {
                 tally.add(owner, indices, result);
             }
         }
-        let left = deadline.saturating_sub(context.clock.monotonic());
-        let mut timeout = context.clock.sleep(left);
+        let sleep_until = |end: Monotonic| async move {
+            let left = end.saturating_sub(context.clock.monotonic());
+            context.clock.sleep(left).await;
+        };
+        let mut timeout = pin!(sleep_until(deadline));
         let mut is_complete = false;
         while !tally.is_overtaken(subject) {
             if !is_complete && tally.first_incomplete().is_none() {
@@ -125,8 +128,10 @@ impl Keyspace {
                     Quorum::Reachable => NEAREST_WAIT_MAX,
                     Quorum::Read => return,
                 };
-                let left = deadline.saturating_sub(context.clock.monotonic());
-                timeout = context.clock.sleep(extra.min(left / 2));
+                let now = context.clock.monotonic();
+                timeout.set(sleep_until(
+                    now + extra.min(deadline.saturating_sub(now) / 2),
+                ));
             }
             let is_awaited = |it: &RingMember| {
                 !tally.answered.contains(it) && context.transport.reach(it.node_id) == LinkState::Up

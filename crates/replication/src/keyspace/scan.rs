@@ -21,7 +21,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::{FutureExt as _, future::join_all};
 
 use super::{
     Keyspace, ScanPage, ScanRequest, cursor,
@@ -55,7 +55,8 @@ impl Keyspace {
     /// [`RequestError`]. A scan changes nothing, so a retry is safe.
     pub async fn scan(&self, request: ScanRequest) -> Result<ScanPage, RequestError> {
         let began = self.context.clock.monotonic();
-        let page = self.page(request, began).await;
+        // Without the box, the futures of callers nest deeper than the compiler's recursion limit.
+        let page = self.page(request, began).boxed().await;
         let outcome = page.as_ref().map(|_| false);
         self.coordinator.count_ended(Op::Scan, outcome, began);
         page
@@ -76,10 +77,10 @@ impl Keyspace {
         loop {
             let mut part = match self.list(&wanted, slots, request.deadline).await {
                 Ok(part) => part,
-                Err(error) if wanted.cursor == first => return Err(error),
                 // The page is complete up to its cursor, so it can be returned. If the error persists, the request for
                 // the next page reports it.
-                Err(_) => return Ok(page),
+                Err(_) if page.next_cursor.map(cursor::decode) > Some(first) => return Ok(page),
+                Err(error) => return Err(error),
             };
             let found = page.keys.len() + part.keys.len();
             let is_enough = found * 2 >= keys_max || clock.monotonic() >= soon;

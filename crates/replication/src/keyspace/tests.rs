@@ -210,6 +210,24 @@ async fn a_scan_finds_the_keys_of_a_chain_that_only_one_peer_has_stored() {
 }
 
 #[tokio::test]
+async fn a_scan_fails_at_a_key_that_it_cannot_read() {
+    let world = TestCluster::new();
+    let store = world.peers.store(PEER);
+    store.merge(&key("a"), record(Duration::ZERO), 0);
+    // The owners list their keys, but the deadline leaves no time for a read.
+    let request = |cursor| ScanRequest {
+        deadline: Monotonic::ZERO,
+        ..world.request(cursor, 10)
+    };
+    let mut cursor = 0;
+    while let Ok(page) = world.keyspace.scan(request(cursor)).await {
+        assert!(page.next_cursor > Some(cursor), "{:?}", page.next_cursor);
+        cursor = page.next_cursor.unwrap();
+    }
+    assert!(cursor > 0);
+}
+
+#[tokio::test]
 async fn a_large_count_is_exact_although_owners_differ() {
     let world = TestCluster::new();
     let store = |name: String, nodes: &[_]| {
