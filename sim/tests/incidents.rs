@@ -46,6 +46,14 @@ fn a_new_owner_asks_a_large_source_again_before_it_copies_from_a_small_one() {
     assert!(judged.exit() == Exit::Kept, "{judged}");
 }
 
+/// In this run, the small node repairs evicted keys while the third owner is not full yet.
+#[test]
+fn a_repair_during_a_change_of_owners_removes_no_value() {
+    let options = Options::with_incident(831, &[Incident::UnequalMemory]);
+    let judged = JudgedRun::run(options, false);
+    assert!(judged.exit() == Exit::Kept, "{judged}");
+}
+
 #[test]
 fn the_advice_after_lost_machines_keeps_the_other_keys() {
     let options = Options::with_incident(16, &[Incident::MachinesLost]);

@@ -588,7 +588,7 @@ impl UpdateCoordinator {
                 list.prune(retention.kept_since(ballot.stamp.millis()));
                 list
             });
-            prepare_result(&read.tally, list, woken)
+            prepare_result(&read.tally, list, woken, attempt.options.consistency)
         });
         outcome.unwrap_or(Err(UpdateError::NotApplied(NotUpdated::Late)))
     }
@@ -671,9 +671,14 @@ fn prepare_result(
     tally: &ReadTally,
     list: Option<ReceiptList>,
     woken: WakeReason,
+    consistency: Consistency,
 ) -> Result<PrepareResult, UpdateError> {
     let requirement = tally.requirement();
     let outcome = match woken {
+        // Repair settles keys at this level. It must not remove a value that a further owner may still confirm.
+        WakeReason::Actionable if consistency == Consistency::All && tally.is_undecided() => {
+            ReadOutcome::Reconfigured
+        }
         WakeReason::Actionable => tally.outcome(),
         WakeReason::Expired => return Err(UpdateError::NotApplied(NotUpdated::Late)),
     };
