@@ -1,9 +1,9 @@
 use peer::reply::Outcome;
 use peer_server::Peer as _;
-use shard_cache_membership::identity::BootId;
+use shard_cache_membership::identity::{BootId, NodeId};
 
 use shard_cache_replication::test_nodes::{
-    EPOCH, OWN, Peers, QUORUMS, SLOTS, boot, coordinator_of, member, ring_of,
+    Behaviour, EPOCH, OWN, PEER, Peers, QUORUMS, SLOTS, boot, coordinator_of, member, ring_of,
 };
 
 use tonic::Request;
@@ -64,10 +64,19 @@ impl PeerQueries for SingleNode {
 
 /// The peer service of a cluster with a single node, and the node's store.
 fn api(queries: SingleNode) -> (PeerApi, Arc<Store>) {
-    let peers = Peers::new(SLOTS, &[OWN], Arc::default(), Tracer::off());
+    api_beside(&[], queries)
+}
+
+/// The peer service of a node whose other ring members are unreachable.
+fn api_beside(others: &[NodeId], queries: SingleNode) -> (PeerApi, Arc<Store>) {
+    let members = [&[OWN], others].concat();
+    let peers = Peers::new(SLOTS, &members, Arc::default(), Tracer::off());
+    for other in others {
+        peers.set_behaviour(*other, Behaviour::Unreachable);
+    }
     let context = peers.context(OWN);
     let slots = peers.serve_slots(&context, SlotTable::new(SLOTS, member(OWN), QUORUMS));
-    slots.form(&ring_of(&[OWN]));
+    slots.form(&ring_of(&members));
     let coordinator = coordinator_of(&context);
     let settings = crate::notifications::Settings {
         quorums: QUORUMS,
@@ -142,8 +151,8 @@ async fn a_delivery_rejects_records_with_versions_too_far_ahead() {
 }
 
 #[tokio::test]
-async fn a_delivery_settles_the_protected_hints_below_the_mark() {
-    let (api, store) = api(SingleNode::default());
+async fn a_delivery_refuses_a_protected_hint_below_the_mark_that_it_cannot_settle() {
+    let (api, store) = api_beside(&[PEER], SingleNode::default());
     for slot in (0..SLOTS).map(Slot) {
         store.raise_mark(slot, stamped(EPOCH - 1).version);
     }
@@ -151,14 +160,13 @@ async fn a_delivery_settles_the_protected_hints_below_the_mark() {
     lock.set_retention(Retention::of(Class::Lock));
     let batch = [(key("page"), stamped(EPOCH - 2)), (key("lock"), lock)];
     let request = peer::DeliverRequest {
-        root: ring_of(&[OWN]).root(),
+        root: ring_of(&[OWN, PEER]).root(),
         records: records::encode(&batch),
         classes: records::encode_classes(&batch),
         ..Default::default()
     };
     let answer = api.deliver(Request::new(request)).await.unwrap();
-    assert!(answer.get_ref().refused.is_empty());
-    assert_eq!(api.parts.metrics.repair_settled.get(), 1);
+    assert_eq!(answer.get_ref().refused, [1]);
 }
 
 #[test]

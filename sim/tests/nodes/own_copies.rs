@@ -12,7 +12,8 @@ use super::{
 #[test]
 fn a_deleted_value_exceeds_no_limit() {
     let cluster = RedisCluster::new(3, Duration::from_millis(2));
-    let transaction = format!("MULTI; {}EXEC", "GET large; ".repeat(200));
+    // Without the write, a transaction beyond the limit would run in parts.
+    let transaction = format!("MULTI; {}SET small 1; EXEC", "GET large; ".repeat(200));
     cluster.execute(1, "SETRANGE large 500000 end");
     assert!(cluster.execute(0, &transaction).0.starts_with("-ERR"));
 
@@ -31,6 +32,6 @@ fn a_deleted_value_exceeds_no_limit() {
 
     assert_eq!(
         cluster.execute(0, &transaction).0,
-        format!("*200{}", "\r\n$-1".repeat(200))
+        format!("*201{}\r\n+OK", "\r\n$-1".repeat(200))
     );
 }
