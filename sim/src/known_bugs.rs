@@ -113,7 +113,7 @@ const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),
     (PlantedBug::WrongBase, 0, 30),
-    (PlantedBug::PromisesNotCopied, 11, 60),
+    (PlantedBug::PromisesNotCopied, 23, 60),
     (PlantedBug::OvertakenServed, 29, 60),
     (PlantedBug::DoubtServed, 53, 60),
     (PlantedBug::DoubtStored, 29, 60),
