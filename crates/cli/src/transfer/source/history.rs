@@ -6,6 +6,9 @@ use std::collections::BTreeMap;
 #[derive(Clone, Default)]
 pub(super) struct History {
     pub(super) run_id: String,
+    /// The server's time in seconds since the Unix epoch. `None` before Redis 6.2.
+    pub(super) now_seconds: Option<i64>,
+    pub(super) uptime_seconds: i64,
     /// The replication id and offset.
     pub(super) id: String,
     pub(super) offset: i64,
@@ -32,7 +35,15 @@ impl History {
         let is_same_primary = self.run_id == old.run_id && self.primary.is_none();
         let has_all_writes = self.id == old.id && self.offset >= old.offset
             || self.former.0 == old.id && self.former.1 > old.offset;
-        is_same_primary || !old.id.is_empty() && has_all_writes
+        is_same_primary || !old.id.is_empty() && has_all_writes && !self.has_started_after(old)
+    }
+
+    /// A restarted primary takes its replication id from its snapshot, so it looks like a promoted replica. It may lack the
+    /// writes that have followed `old`.
+    fn has_started_after(&self, old: &Self) -> bool {
+        let times = self.now_seconds.zip(old.now_seconds);
+        self.run_id != old.run_id
+            && times.is_some_and(|(now, then)| now - self.uptime_seconds >= then)
     }
 }
 
@@ -61,6 +72,7 @@ mod tests {
                     offset: 100,
                     former: (former.0.to_owned(), former.1),
                     primary: is_replica.then(String::new),
+                    ..History::default()
                 };
                 Histories::from([(address.to_owned(), history)])
             };
@@ -83,6 +95,28 @@ mod tests {
             ),
         ] {
             assert_eq!(doubt_between(&old, &new), doubt);
+        }
+    }
+
+    #[test]
+    fn a_primary_that_restarts_from_a_snapshot_is_no_promoted_replica() {
+        let old = History {
+            run_id: "1".to_owned(),
+            now_seconds: Some(1000),
+            id: "x".to_owned(),
+            offset: 100,
+            ..History::default()
+        };
+        for (uptime_seconds, continues) in [(5, false), (60, true)] {
+            let new = History {
+                run_id: "2".to_owned(),
+                now_seconds: Some(1005),
+                uptime_seconds,
+                id: "y".to_owned(),
+                former: ("x".to_owned(), 101),
+                ..History::default()
+            };
+            assert_eq!(new.continues(&old), continues);
         }
     }
 }

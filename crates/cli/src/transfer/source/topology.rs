@@ -105,6 +105,8 @@ impl Description {
         });
         History {
             run_id: text("run_id"),
+            now_seconds: number("server_time_usec").map(|it: i64| it / 1_000_000),
+            uptime_seconds: number("uptime_in_seconds").unwrap_or(0),
             id: text("master_replid"),
             offset: number("slave_repl_offset")
                 .or(number("master_repl_offset"))
