@@ -95,7 +95,8 @@ pub fn backup(arguments: &BackupArguments) -> Result<Exit, Failure> {
         let (draft, file) = Draft::create(&arguments.file, "partial").map_err(failed)?;
         let mut writer =
             Writer::new(file, arguments.target.map(Target::dialect)).map_err(failed)?;
-        let (_spool_draft, spool) = Draft::create(&arguments.file, "spool").map_err(failed)?;
+        // The spool loses its name at once, so that a killed command does not leave it behind.
+        let (_, spool) = Draft::create(&arguments.file, "spool").map_err(failed)?;
         let save = async {
             let copier = Copier {
                 cluster: Cluster::connect(&arguments.query).await?,

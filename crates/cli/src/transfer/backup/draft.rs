@@ -3,7 +3,6 @@
 use std::{
     fs::{self, File},
     io,
-    os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -20,22 +19,15 @@ impl Draft {
         if target.exists() && !target.is_file() {
             return Err(io::Error::other("it is not a regular file"));
         }
-        let mut path = target.clone().into_os_string();
-        path.push(format!(".{:08x}.{extension}", std::process::id()));
-        let file = File::options()
-            .read(true)
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .open(&path)?;
-        Ok((
-            Self {
-                path: path.into(),
-                target,
-            },
-            file,
-        ))
+        // The name is random, because backups in different containers can have the same process id.
+        let mut prefix = target.file_name().unwrap_or_default().to_owned();
+        prefix.push(".");
+        let (file, path) = tempfile::Builder::new()
+            .prefix(&prefix)
+            .suffix(&format!(".{extension}"))
+            .tempfile_in(target.parent().unwrap_or(&target))?
+            .keep()?;
+        Ok((Self { path, target }, file))
     }
 
     pub(super) fn publish(self, file: &File) -> io::Result<()> {
@@ -53,5 +45,23 @@ impl Draft {
 impl Drop for Draft {
     fn drop(&mut self) {
         drop(fs::remove_file(&self.path));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write as _;
+
+    use super::*;
+
+    #[test]
+    fn drafts_with_the_same_target_and_process_id_share_no_file() {
+        let directory = tempfile::tempdir().unwrap();
+        let target = directory.path().join("cache.rdb");
+        let (first, mut file) = Draft::create(&target, "partial").unwrap();
+        file.write_all(b"complete").unwrap();
+        let _second = Draft::create(&target, "partial").unwrap();
+        first.publish(&file).unwrap();
+        assert_eq!(fs::read(&target).unwrap(), b"complete");
     }
 }
