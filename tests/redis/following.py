@@ -222,6 +222,17 @@ def skipped_keys(target: Target, server: servers.Redis) -> None:
         follower.stop()
 
 
+def a_new_database_above_15(target: Target, server: servers.Redis) -> None:
+    with server.running("--databases", "32") as source, following(target, url(source)) as follower:
+        follower.expect(IN_SYNC)
+        send(source, "SELECT 20", "SET order 1", "SELECT 0", "SET later 1")
+        with connect(target.nodes[1]) as cache:
+            until("the later change", lambda: bool(call(cache, "EXISTS", "later").number))
+        follower.process.send_signal(signal.SIGINT)
+        assert 'skipped "order" in database 20' in follower.ends(9)
+    target.flush()
+
+
 def the_order_of_eviction_stays(target: Target, server: servers.Redis) -> None:
     flags = ["--maxmemory-policy", "allkeys-lfu", "--lfu-decay-time", "0"]
     with server.running(*flags) as source, connect(source) as connection:
@@ -374,7 +385,7 @@ def checks(target: Target, peers: dict[str, servers.Redis], keys: int, rate: int
     for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import,
                   a_source_that_restarts_empty, a_source_that_restarts_with_some_keys, keys_of_another_team, skipped_keys,
                   the_order_of_eviction_stays, a_replica_whose_replication_stalls, a_pipeline_that_arrives_late,
-                  cluster_ports, a_sentinel_failover, a_cluster_that_moves_slots):
+                  cluster_ports, a_sentinel_failover, a_cluster_that_moves_slots, a_new_database_above_15):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "under load", functools.partial(under_load, target, peers["redis"], keys, rate)
 

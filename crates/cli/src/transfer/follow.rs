@@ -80,6 +80,8 @@ struct Follower<'a> {
     evictions: u64,
     verified_evictions: u64,
     swaps: Option<u64>,
+    /// Number of the source's databases that were known at the last check.
+    known_databases: usize,
     started: Monotonic,
     /// The cluster has all reported changes up to this time.
     applied_until: Monotonic,
@@ -113,6 +115,7 @@ pub(super) async fn follow(
     let mut follower = Follower {
         importer,
         swaps: server.topology.swaps,
+        known_databases: server.databases.len(),
         server,
         changes: &changes,
         clock: &clock,
@@ -261,6 +264,11 @@ impl Follower<'_> {
             self.copy_due = Some("the source may have swapped databases");
         } else if is_final && self.watchlist.lacks_streams {
             self.copy_due = Some("the source has too many streams to follow their groups");
+        }
+        // Changes in a database above 15 are not read until INFO has listed it.
+        if self.known_databases < self.server.databases.len() {
+            self.known_databases = self.server.databases.len();
+            self.copy_due = Some("the source uses another database");
         }
         for key in self
             .watchlist
