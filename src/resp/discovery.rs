@@ -158,7 +158,11 @@ impl Discovery {
             {
                 SubscriberScope::Empty
             }
-            PortKind::Cluster if !asks_one_node() => SubscriberScope::Node,
+            PortKind::Cluster if self.routes.load().is_some() => SubscriberScope::Node,
+            // Clients on other machines subscribe at other primaries, which this client knows only as replicas.
+            PortKind::Cluster if !asks_one_node() && self.other_primary(client).is_some() => {
+                SubscriberScope::Empty
+            }
             _ => SubscriberScope::Cluster,
         }
     }

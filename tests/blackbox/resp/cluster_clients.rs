@@ -112,6 +112,7 @@ async fn the_replies_of_all_nodes_count_each_subscriber_once() {
             assert_eq!(standalone, expected, "{command}");
         }
         let primaries = Vec::from_iter(Primaries::at(ports[0]).await.0.into_values());
+        assert_eq!(sum(&primaries, "PING", "NUMSUB a").await, 2);
         let node_redis = "CLIENT SETINFO LIB-NAME node-redis";
         assert_eq!(sum(&primaries, node_redis, "NUMSUB a").await, 2);
         if key_hash == "xxh3" {
