@@ -196,7 +196,13 @@ fn moved(hash_slot: u16, Endpoint { host, port }: &Endpoint) -> Reply {
     Reply::error(format!("MOVED {hash_slot} {host}:{port}"))
 }
 
-pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) -> Reply {
+/// `serves_all_keys` is whether the client has sent ALLKEYS, as `import` and `backup` do. They need the other nodes on any port.
+pub(super) fn answer(
+    command: DiscoveryCommand,
+    port: &Port,
+    client: &Client,
+    serves_all_keys: bool,
+) -> Reply {
     let socket = client.socket.as_ref();
     let is_cluster_port = client.port_kind() == PortKind::Cluster;
     let describe: fn(&Layout) -> Reply = match command {
@@ -216,7 +222,9 @@ pub(super) fn answer(command: DiscoveryCommand, port: &Port, client: &Client) ->
             });
         }
         // If CLUSTER SLOTS succeeds, rueidis enters cluster mode, and panics at a command on keys of several slots.
-        _ if client.port_kind() == PortKind::StandaloneOnly => return Fault::NoCluster.into(),
+        _ if client.port_kind() == PortKind::StandaloneOnly && !serves_all_keys => {
+            return Fault::NoCluster.into();
+        }
         // If this command succeeds, StackExchange.Redis refuses databases and commands on keys of several slots.
         DiscoveryCommand::Nodes if !is_cluster_port => return NOT_THE_CLUSTER_PORT.into(),
         DiscoveryCommand::Nodes => Layout::nodes,

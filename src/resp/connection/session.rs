@@ -304,9 +304,12 @@ impl Session {
                 Some(&self.client),
                 question,
             )),
-            ParsedCommand::Discovery(it) => {
-                Step::Answer(crate::resp::discovery::answer(it, &self.port, &self.client))
-            }
+            ParsedCommand::Discovery(it) => Step::Answer(crate::resp::discovery::answer(
+                it,
+                &self.port,
+                &self.client,
+                self.serves_all_keys,
+            )),
             ParsedCommand::Session(command) => self.session_command(command),
             ParsedCommand::Script(call) => {
                 let access = self.identity.access().clone();

@@ -78,6 +78,11 @@ async fn the_redis_port_describes_no_cluster() {
             assert_eq!(reply, "-ERR This instance has cluster support disabled");
         }
         assert_eq!(client.ask("ROLE").await[0], "master");
+        client.ask("ALLKEYS").await;
+        assert_ne!(
+            client.ask("CLUSTER SLOTS").await,
+            "-ERR This instance has cluster support disabled"
+        );
     }
 }
 
