@@ -204,6 +204,14 @@ def sentinel(target: Target, server: servers.Redis) -> None:
         assert "masters: main" in target.run("import", f"redis+sentinel://{host}:{port}/other", code=1)
 
 
+def a_warning_of_touches_behind_a_sentinel(target: Target, server: servers.Redis) -> None:
+    with (server.running("--maxmemory-policy", "allkeys-lru") as source, connect(source) as connection,
+          sentinel_for(server, source, target.folder) as (host, port)):
+        assert "NO-TOUCH" not in target.run("import", url((host, port)))
+        call(connection, "ACL", "SETUSER", "default", "-client|no-touch")
+        assert "NO-TOUCH" in target.run("import", f"redis+sentinel://{host}:{port}/main")
+
+
 def incomplete_sources(target: Target, server: servers.Redis) -> None:
     with server.running("--replicaof", "127.0.0.1", str(servers.free_port())) as replica:
         assert "link to the primary is down" in target.run("import", url(replica), code=1)
@@ -253,7 +261,8 @@ def broken_connections(target: Target, server: servers.Redis) -> None:
 
 def checks(target: Target, peers: dict[str, servers.Redis]) -> Checks:
     for check in (files, append_only_files, users_and_sockets, self_signed_certificate, tls_cluster_that_announces_addresses,
-                  sentinel, incomplete_sources, moving_slots, migrate_from_a_cluster, broken_connections):
+                  sentinel, incomplete_sources, moving_slots, migrate_from_a_cluster, broken_connections,
+                  a_warning_of_touches_behind_a_sentinel):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
 
 

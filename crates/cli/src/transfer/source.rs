@@ -45,8 +45,6 @@ pub(super) struct Server {
     /// Whether values are discarded while `doubt` is set.
     pub(super) withholds_values: bool,
     replication: Replication,
-    /// Whether a server has refused CLIENT NO-TOUCH.
-    touches_keys: bool,
     links: HashMap<String, Link>,
     reads: Reads,
     /// Since when all attempts have failed.

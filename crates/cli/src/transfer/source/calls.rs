@@ -39,7 +39,6 @@ impl Server {
             doubt: None,
             withholds_values: false,
             replication: Replication::default(),
-            touches_keys: false,
             links: HashMap::new(),
             reads: Reads::default(),
             failing_since: None,
@@ -69,24 +68,23 @@ impl Server {
     }
 
     /// Opens a connection whose reads do not change the server's order of eviction, if the server supports that.
-    async fn open(&mut self, address: &str) -> Result<Link, Setback> {
+    async fn open(&self, address: &str) -> Result<Link, Setback> {
         let link = Link::open(address, &self.access).await;
         let mut link = link.map_err(|it| Setback::of_refusal(address, it))?;
         let reply = link.call(&["CLIENT", "NO-TOUCH", "ON"]).await;
         match reply.map_err(|error| Setback::Transient(format!("{address}: {error}")))? {
             Reply::Error(error) if is_transient(&error) => {
-                return Err(Setback::of_error(address, "CLIENT NO-TOUCH", &error));
+                Err(Setback::of_error(address, "CLIENT NO-TOUCH", &error))
             }
-            Reply::Error(_) => self.touches_keys |= !self.url.is_sentinel,
-            _ => {}
+            _ => Ok(link),
         }
-        Ok(link)
     }
 
     /// Warns if the reads of the import change which keys the source evicts.
     async fn warn_of_touches(&mut self) -> Result<(), Setback> {
-        if self.touches_keys {
-            let address = self.topology.shards[0].address.clone();
+        let address = self.topology.shards[0].address.clone();
+        let probe = [command(&["CLIENT", "NO-TOUCH", "ON"])];
+        if self.call(&address, &probe).await?[0].error().is_some() {
             let info = self.call(&address, &[command(&["INFO", "memory"])]).await?[0].string();
             if ["-lru\r", "-lfu\r"].iter().any(|it| info.contains(it)) {
                 output::warn([
