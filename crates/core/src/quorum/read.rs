@@ -175,7 +175,7 @@ impl ReadTally {
         }
         if is_enough {
             // The result would be a miss, so the read waits for a late owner until its link is stalled.
-            let mut replies = (0u8..).zip(&self.replies);
+            let mut replies = (0..self.requirement.owners).zip(&self.replies);
             return match replies
                 .any(|(position, it)| it.is_none() && !self.stalled.contains(position))
             {

@@ -544,6 +544,19 @@ fn the_third_owner_decides_about_a_value_that_one_owner_has_evicted() {
 }
 
 #[test]
+fn a_read_of_two_owners_waits_for_no_third_one() {
+    let both = QuorumRequirement {
+        owners: 2,
+        rule: QuorumRule::FullOwnerOfAllWrites,
+        ..TWO_OF_THREE
+    };
+    let mut tally = tally_of_queried(both, &[0, 1]);
+    tally.record_reply(0, absent(Absence::Ghost(version(4))));
+    tally.record_reply(1, absent(Absence::Ghost(version(5))));
+    assert_eq!(tally.outcome(), ReadOutcome::Answered);
+}
+
+#[test]
 fn a_miss_needs_a_third_owner_only_if_one_has_never_had_the_value() {
     for given_up in [Absence::Ghost(version(5)), Absence::Unsure(version(5))] {
         for (other, outcome) in [
