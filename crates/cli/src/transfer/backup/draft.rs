@@ -6,9 +6,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
+use tempfile::TempPath;
+
 /// A file beside the target, which is removed unless it replaces the target.
 pub(super) struct Draft {
-    path: PathBuf,
+    path: TempPath,
     target: PathBuf,
 }
 
@@ -26,7 +28,7 @@ impl Draft {
             .prefix(&prefix)
             .suffix(&format!(".{extension}"))
             .tempfile_in(target.parent().unwrap_or(&target))?
-            .keep()?;
+            .into_parts();
         Ok((Self { path, target }, file))
     }
 
@@ -39,12 +41,6 @@ impl Draft {
         self.target
             .parent()
             .map_or(Ok(()), |directory| File::open(directory)?.sync_all())
-    }
-}
-
-impl Drop for Draft {
-    fn drop(&mut self) {
-        drop(fs::remove_file(&self.path));
     }
 }
 
