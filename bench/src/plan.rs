@@ -14,7 +14,7 @@ const KEY_BYTES_MAX: usize = 64 * 1024;
 /// Largest value, in bytes.
 pub const VALUE_BYTES_MAX: u32 = 8 * 1024 * 1024;
 /// Longest measurement, warm-up and reporting interval.
-const DURATION_MAX: Duration = Duration::from_hours(168);
+const DURATION_MAX: Duration = Duration::from_hours(7 * 24);
 const DURATION_MIN: Duration = Duration::from_millis(10);
 /// Highest allowed value of `Plan::timeout`. At its end, a run waits for outstanding requests for about one timeout, so
 /// this also limits that wait.

@@ -93,7 +93,7 @@ pub enum ConfigError {
 /// Default of `down_memory`.
 const DOWN_MEMORY: Duration = Duration::from_hours(24);
 /// Upper limit of `down_memory`.
-pub const DOWN_MEMORY_MAX: Duration = Duration::from_hours(720);
+pub const DOWN_MEMORY_MAX: Duration = Duration::from_hours(30 * 24);
 
 impl AgentConfig {
     /// The values of a profile.

@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 /// Longest accepted duration: ten years.
-const DURATION_MAX: Duration = Duration::from_hours(87600);
+const DURATION_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 /// Accepted form, for error messages.
 pub(super) const DURATION_FORM: &str = "a duration such as 3600s, 100ms, 24h or 1h 30m (a bare number means seconds), at most 10 years";

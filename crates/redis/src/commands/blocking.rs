@@ -34,7 +34,7 @@ pub(crate) const GROUPS: &[Group] = &[Group {
 /// Maximum number of keys that one command waits for.
 const KEYS_MAX: usize = 1000;
 /// A longer timeout means no limit.
-const TIMEOUT_MAX: Duration = Duration::from_hours(87600);
+const TIMEOUT_MAX: Duration = Duration::from_hours(10 * 365 * 24);
 
 impl BlockingCall {
     pub(super) const fn check_keys(count: usize) -> Result<(), Fault> {

@@ -34,7 +34,7 @@ use crate::{
 /// Maximum number of transactions that this node commits at a time. Each needs a decision record.
 const RECORDS_MAX: usize = 256;
 /// A decision record expires this long after its last use.
-pub(super) const RECORD_LIFE: Duration = Duration::from_hours(720);
+pub(super) const RECORD_LIFE: Duration = Duration::from_hours(30 * 24);
 /// To find a name in a suitable slot, a node tries this many names for each slot of the cluster. It then takes any name.
 const NAMES_PER_SLOT: usize = 16;
 /// Maximum number of keys among whose owners a transaction looks for an idle decision record.
