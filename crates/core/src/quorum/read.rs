@@ -6,6 +6,9 @@
 //!
 //! An owner never stores a version again after it has *given it up*, that is, replaced it by a ghost or a mark. A read
 //! returns a value only if a majority has not given it up. A miss is *final* if no such majority is left.
+//!
+//! If no answer has a value, an owner that has not answered may have one of any version up to the highest mark. The read
+//! therefore asks that owner too. If it is unreachable, the mark counts as a ghost, which the read writes back.
 
 use bytes::Bytes;
 use smallvec::SmallVec;
@@ -99,6 +102,8 @@ pub struct ReadTally {
     stalled: OwnerSet,
     /// Owners that have not answered within the hedging delay.
     hedged: OwnerSet,
+    /// Whether the read only chooses the version of a write, so that its miss need not be final.
+    precedes_write: bool,
     /// By position. The default replication factor needs no allocation.
     replies: SmallVec<Option<ReadReply>, 3>,
 }
@@ -114,6 +119,7 @@ impl ReadTally {
             for_version: OwnerSet::NONE,
             stalled: OwnerSet::NONE,
             hedged: OwnerSet::NONE,
+            precedes_write: false,
             replies: match usize::from(requirement.owners) {
                 ..=3 => SmallVec::inline([None, None, None]),
                 owners => smallvec::from_elem(None, owners),
@@ -130,6 +136,11 @@ impl ReadTally {
     pub fn request_version(&mut self, position: u8) {
         self.ask(position);
         self.for_version.insert(position);
+    }
+
+    /// Records that no client sees the result, because the read only chooses the version of a write.
+    pub const fn precede_write(&mut self) {
+        self.precedes_write = true;
     }
 
     /// Adds the answer of the owner at `position`. A late answer replaces a failure.
@@ -159,6 +170,10 @@ impl ReadTally {
         let is_enough = good >= self.requirement.required && self.is_rule_met();
         if is_enough && !self.depends_on_other_owners() {
             return ReadOutcome::Answered;
+        }
+        // Marks are rarely equal, so asking all owners at once saves a round trip.
+        if unasked > 0 && self.unconfirmed_mark().is_some() {
+            return ReadOutcome::QueryMore { owners: unasked };
         }
         let wanted = if good >= self.requirement.required {
             1
@@ -302,8 +317,10 @@ impl ReadTally {
     /// The version of [`Self::newest`].
     #[must_use]
     pub fn newest_version(&self) -> Option<Version> {
-        let (version, ..) = self.best_answer()?;
-        (!self.is_unsure_about(version)).then_some(version)
+        self.unconfirmed_mark().or_else(|| {
+            let (version, ..) = self.best_answer()?;
+            (!self.is_unsure_about(version)).then_some(version)
+        })
     }
 
     /// Whether [`Self::newest`] is a miss that is not final, and that no write-back can make final. The owners that have
@@ -313,8 +330,9 @@ impl ReadTally {
         self.has_ghost_or_mark()
             && self.best_answer().is_some_and(|(version, rank, _)| {
                 rank != Rank::Gone
+                    && self.unconfirmed_mark().is_none()
                     && (self.is_unsure_about(version) || self.is_outvoted(version, rank))
-                    && !self.is_final(Some(version))
+                    && !self.is_final(version)
             })
     }
 
@@ -343,8 +361,25 @@ impl ReadTally {
         self.replies.iter().flatten().filter_map(mark_of).max()
     }
 
+    /// The highest mark, if it is above all answers, no answer has a value, and an owner without an answer could still
+    /// complete a majority for a value below it.
+    #[inline]
+    fn unconfirmed_mark(&self) -> Option<Version> {
+        let mark = self.mark().filter(|_| !self.precedes_write)?;
+        let has_no_value = self.replies.iter().flatten().all(|it| match it {
+            ReadReply::Holds { .. } => false,
+            ReadReply::Miss { absence, .. } => absence.known() < Some(mark),
+            ReadReply::Newer(_) | ReadReply::Failed(_) => true,
+        });
+        let is_open = has_no_value && self.answered() < self.requirement.owners;
+        (is_open && !self.is_final(mark)).then_some(mark)
+    }
+
     /// The position of the answer with the newest record. If there is none that counts, the result of the read.
     fn newest_position(&self) -> Result<u8, Newest> {
+        if let Some(mark) = self.unconfirmed_mark() {
+            return Err(Newest::Ghost(mark));
+        }
         match self.best_answer() {
             None => Err(Newest::Nothing),
             Some((version, ..)) if self.is_unsure_about(version) => Err(Newest::Unsure),
@@ -427,18 +462,19 @@ impl ReadTally {
     fn depends_on_other_owners(&self) -> bool {
         self.has_ghost_or_mark()
             && match self.best_answer() {
-                None => !self.is_final(None),
+                _ if self.unconfirmed_mark().is_some() => true,
+                None => false,
                 Some((version, ..)) if self.is_unsure_about(version) => true,
-                Some((version, Rank::Ghost, _)) => !self.is_final(Some(version)),
+                Some((version, Rank::Ghost, _)) => !self.is_final(version),
                 Some((version, rank, _)) => self.is_outvoted(version, rank),
             }
     }
 
-    /// Whether so many owners have given up `version` that the others cannot prove it current. With `None`, any mark
-    /// counts. A read that any owner can answer needs no final miss.
-    fn is_final(&self, version: Option<Version>) -> bool {
+    /// Whether the owners that have not given up `version` are too few to prove it current. A read that any owner can answer
+    /// needs no final miss.
+    fn is_final(&self, version: Version) -> bool {
         let given_up = self.replies.iter().flatten().filter_map(given_up_by);
-        let count = given_up.filter(|it| Some(*it) >= version).count();
+        let count = given_up.filter(|it| *it >= version).count();
         self.requirement.rule == QuorumRule::AnyOwner
             || count + self.witnesses_needed() > usize::from(self.requirement.owners)
     }

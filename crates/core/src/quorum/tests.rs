@@ -572,6 +572,44 @@ fn a_miss_needs_a_third_owner_only_if_one_has_never_had_the_value() {
 }
 
 #[test]
+fn a_miss_is_final_up_to_the_highest_mark() {
+    let lower = [
+        Absence::Untraced,
+        Absence::Unsure(version(3)),
+        Absence::Ghost(version(3)),
+        Absence::Gone(version(3)),
+    ];
+    for lagging in lower {
+        let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+        tally.record_reply(0, absent(Absence::Unsure(version(5))));
+        assert_eq!(tally.outcome(), ReadOutcome::QueryMore { owners: 1 });
+        tally.ask(2);
+        tally.record_reply(1, absent(lagging));
+        assert_eq!(tally.outcome(), ReadOutcome::Open, "{lagging:?}");
+        let after = |third| {
+            let mut tally = tally.clone();
+            tally.record_reply(2, third);
+            assert_eq!(tally.outcome(), ReadOutcome::Answered, "{lagging:?}");
+            (tally.newest(), tally.holders(version(5)))
+        };
+        assert!(matches!(after(holds(4)).0, Newest::Value { .. }));
+        assert_ne!(after(MISS).0, Newest::Ghost(version(5)));
+        // No write quorum holds this ghost, so the read writes it back.
+        let unreachable = after(ReadReply::Failed(Failure::NotSent));
+        assert_eq!(unreachable, (Newest::Ghost(version(5)), 0), "{lagging:?}");
+    }
+}
+
+#[test]
+fn a_read_before_a_write_asks_no_third_owner_about_marks() {
+    let mut tally = tally_of_queried(TWO_OF_THREE, &[0, 1]);
+    tally.precede_write();
+    tally.record_reply(0, absent(Absence::Unsure(version(5))));
+    tally.record_reply(1, absent(Absence::Unsure(version(3))));
+    assert_eq!(tally.outcome(), ReadOutcome::Answered);
+}
+
+#[test]
 fn only_owners_that_were_asked_for_the_record_reveal_large_values() {
     let large = |holder, is_large| Newest::Value {
         function_reply: None,

@@ -90,6 +90,8 @@ pub(super) struct RequestAttempt<'a> {
     pub(super) lease: Option<&'a Lease>,
     /// Whether owners refuse a read if a transaction has recently changed the slot.
     pub(super) avoids_transactions: bool,
+    /// Whether a read only chooses the version of a write.
+    pub(super) precedes_write: bool,
     /// The receipt list that an accept round stores.
     pub(super) receipts: Option<&'a Arc<ReceiptList>>,
     /// Set if the accept round is a proposal.
@@ -117,6 +119,7 @@ impl<'a> RequestAttempt<'a> {
             substitute: None,
             lease: None,
             avoids_transactions: false,
+            precedes_write: false,
             receipts: None,
             base: None,
             holders: OwnerSet::NONE,

@@ -679,6 +679,10 @@ impl ReadCoordinator {
         requirement: QuorumRequirement,
     ) -> impl Future<Output = Result<QuorumResult, RequestError>> {
         self.hedges.earn(1);
+        let attempt = RequestAttempt {
+            precedes_write: true,
+            ..attempt
+        };
         self.query_owners(attempt, Projection::Version, requirement)
     }
 
@@ -709,7 +713,10 @@ impl ReadCoordinator {
         now: Now,
     ) -> Result<ExchangeHandle<'_>, Unavailable> {
         let first = preference.first(requirement.required);
-        let tally = first_tally(requirement, first, projection);
+        let mut tally = first_tally(requirement, first, projection);
+        if attempt.precedes_write {
+            tally.precede_write();
+        }
         let exchange = Exchange::Read(Box::new(ReadExchange {
             tally,
             hedge_due: false,
