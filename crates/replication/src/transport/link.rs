@@ -7,6 +7,9 @@
 //! with load, and a single operation is sent without delay. Depending on their [`Urgency`], operations wait to share a
 //! batch with later ones. The peer answers in the order of the operations.
 //!
+//! **Priority.** If the queue does not fit into one batch, small operations pass the large ones of other slots. Each batch
+//! still has room for the oldest large operation.
+//!
 //! **Circuit breaker.** While the link is disconnected, operations fail immediately. If the oldest operation stays
 //! unanswered for longer than `server.peer.stall_timeout`, the link counts as stalled. Waiting requests are notified,
 //! so that reads can ask other owners. Coordinators prefer other owners to this peer until it answers again, even if
@@ -29,6 +32,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     clock::Monotonic,
     operation::{Failure, Kind, Operation, OperationReply, Substitute},
+    slot_set::SlotSet,
     store::Value,
     sync::{
         Mutex,
@@ -41,10 +45,12 @@ use crate::{
     },
 };
 
-/// Maximum size of a batch, in bytes. A larger operation is sent as a batch of its own.
+/// Maximum size of a batch without the operations that pass others, in bytes. A larger operation is sent as a batch of its own.
 const BATCH_BYTES_MAX: usize = 256 * 1024;
 /// Maximum number of operations in a batch.
 const BATCH_OPERATIONS_MAX: usize = 1024;
+/// Smaller operations pass one with more bytes than this while the queue exceeds a batch.
+const LARGE_OPERATION_BYTES: usize = 16 * 1024;
 /// If this many bytes wait to be sent, operations are no longer deferred. Batching saves little for large operations.
 const DEFERRED_BYTES_MAX: usize = 32 * 1024;
 /// Estimated size of an operation without its key and value, in bytes.
@@ -209,6 +215,40 @@ fn retained_bytes(operation: &Operation) -> usize {
         },
         _ => 0,
     }
+}
+
+/// The number of operations at the front of the queue that fit into a batch. The first one always fits.
+fn fitting(queue: &VecDeque<Queued>) -> usize {
+    let mut bytes = 0;
+    let fits = |queued: &&Queued| {
+        bytes += queued.bytes;
+        bytes <= BATCH_BYTES_MAX || bytes == queued.bytes
+    };
+    let first = queue.iter().take(BATCH_OPERATIONS_MAX);
+    first.take_while(fits).count()
+}
+
+/// Moves small operations ahead of the large ones that follow the first `batch` operations, and returns the new size of the
+/// batch. The operations of a slot keep their order. Adds at most a further `BATCH_BYTES_MAX`.
+fn advance_small(queue: &mut VecDeque<Queued>, batch: usize) -> usize {
+    let (mut passed_slots, mut advanced, mut bytes) = (SlotSet::new(), Vec::new(), 0);
+    for (index, queued) in queue.iter().enumerate().skip(batch) {
+        let slot = queued.operation.slot;
+        if queued.bytes > LARGE_OPERATION_BYTES || passed_slots.contains(slot) {
+            passed_slots.insert(slot);
+            continue;
+        }
+        bytes += queued.bytes;
+        if bytes > BATCH_BYTES_MAX || batch + advanced.len() >= BATCH_OPERATIONS_MAX {
+            break;
+        }
+        advanced.push(index);
+    }
+    let passing = advanced.iter().rev().filter_map(|it| queue.remove(*it));
+    for queued in Vec::from_iter(passing) {
+        queue.insert(batch, queued);
+    }
+    batch + advanced.len()
 }
 
 /// The result of [`Link::submit`].
@@ -403,15 +443,11 @@ impl Link {
             in_flight,
             ..
         } = &mut *state;
-        let (mut operations, mut batch_bytes) = (0, 0);
-        for queued in queue.iter() {
-            let is_full =
-                batch_bytes + queued.bytes > BATCH_BYTES_MAX || operations >= BATCH_OPERATIONS_MAX;
-            if is_full && operations > 0 {
-                break;
-            }
-            operations += 1;
-            batch_bytes += queued.bytes;
+        let operations = match fitting(queue) {
+            all if all == queue.len() => all,
+            first => advance_small(queue, first),
+        };
+        for queued in queue.iter().take(operations) {
             let kept = queued.kept();
             if kept.is_none() {
                 *queued_bytes -= queued.bytes;

@@ -5,6 +5,7 @@ use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use arc_swap::ArcSwap;
 use shard_cache_membership::{protection::Sealing, seal::SealKey};
+use socket2::SockRef;
 use thiserror::Error;
 use tokio::{net::TcpStream, sync::watch};
 
@@ -26,6 +27,10 @@ const HANDSHAKE: u8 = 0x16;
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 /// How long a connection stays open after new settings disallow it, so that the peer can reconnect first.
 const GRACE: Duration = Duration::from_secs(10);
+
+/// The kernel takes no further data while this many bytes are unsent. They then stay in the queue of the link, where small
+/// operations can pass them.
+const UNSENT_BYTES_MAX: u32 = 128 * 1024;
 
 /// Opens and accepts connections between nodes. Its settings can change while the node runs.
 pub struct PeerSecurity {
@@ -148,6 +153,7 @@ impl PeerSecurity {
     pub async fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
+        SockRef::from(&socket).set_tcp_notsent_lowat(UNSENT_BYTES_MAX)?;
         let settings = self.settings.load_full();
         match settings.tls.as_ref().filter(|_| settings.mode.protects()) {
             Some(tls) => tls.connect(socket, address).await,

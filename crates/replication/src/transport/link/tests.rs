@@ -414,6 +414,38 @@ fn a_batch_is_bounded_in_bytes_and_in_number() {
 }
 
 #[test]
+fn small_operations_pass_the_large_ones_of_other_slots() {
+    let (link, session) = up_within(LinkSettings {
+        queue_bytes_max: usize::MAX,
+        ..settings()
+    });
+    let (large, small) = (BATCH_BYTES_MAX, 1);
+    let queued = [
+        (0, large),
+        (1, large),
+        (2, small),
+        (1, small),
+        (3, large),
+        (4, small),
+    ];
+    for (token, (slot, bytes)) in (0..).zip(queued) {
+        let slot = Slot(slot);
+        submit(
+            &link,
+            Operation {
+                slot,
+                ..operation(token, bytes)
+            },
+            at(0),
+            None,
+        )
+        .unwrap();
+    }
+    let batches = [(); 4].map(|()| drained(&link, session, at(0)));
+    assert_eq!(batches, [vec![0, 2, 5], vec![1, 3], vec![4], vec![]]);
+}
+
+#[test]
 fn only_the_clocks_of_quiet_peers_are_probed() {
     let (link, session) = up();
     let probes = |now| {
