@@ -55,7 +55,7 @@ fn stored(request: Request) -> (Value, Ttl) {
 
 fn get_response(hit: Option<Hit>) -> pb::GetResponse {
     let done = CommandResult {
-        may_be_evicted: false,
+        needs_tombstone: false,
         mark_millis: 0,
         is_near_transaction: false,
         is_simultaneous: false,
@@ -256,7 +256,7 @@ fn a_response_contains_the_explanation() {
     let request = request.request(window(0), &limits).expect("legal");
     assert_eq!(request.options.detail, Detail::Explained);
     let deleted = CommandResult {
-        may_be_evicted: false,
+        needs_tombstone: false,
         mark_millis: 0,
         is_near_transaction: false,
         is_simultaneous: false,

@@ -67,7 +67,7 @@ impl KeyState {
 
     /// Whether the transaction leaves the key without a value, but a later read could find one on another owner.
     fn needs_tombstone(&self, entry: &Entry) -> bool {
-        self.observed.may_be_evicted
+        self.observed.needs_tombstone
             && self.value.is_none()
             && !entry.exists()
             && self.dependency != Dependency::None

@@ -64,7 +64,7 @@ pub struct OwnCopy {
     pub record: Option<Record>,
     pub known: Known,
     /// Whether another owner may still have a value that this one has evicted.
-    pub may_be_evicted: bool,
+    pub needs_tombstone: bool,
     pub list: Option<Arc<ReceiptList>>,
     /// The hybrid time of the oldest receipts that the next list keeps, in milliseconds.
     pub receipts_since: u64,

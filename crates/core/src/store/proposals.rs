@@ -30,7 +30,7 @@ impl Store {
         let found = shard
             .blocked(&probe)
             .unwrap_or_else(|| shard.look_up(&probe, now_millis, true));
-        let may_be_evicted = matches!(found, Lookup::Miss(Absence::Ghost(_) | Absence::Unsure(_)));
+        let needs_tombstone = matches!(found, Lookup::Miss(Absence::Ghost(_) | Absence::Unsure(_)));
         let (known, record, mark) = match found {
             Lookup::Hit(record) => (Known::Value(record.version), Some(record), None),
             Lookup::Miss(Absence::Gone(version) | Absence::Ghost(version)) => {
@@ -50,7 +50,7 @@ impl Store {
         Ok(OwnCopy {
             record,
             known,
-            may_be_evicted,
+            needs_tombstone,
             list: shard.list(probe.position, mark),
             receipts_since: shard.retention().kept_since(now_millis),
         })

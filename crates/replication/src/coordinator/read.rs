@@ -72,7 +72,7 @@ pub(super) struct ReadSummary {
     is_degraded: bool,
     /// See [`ReadTally::is_undecided`].
     pub(super) is_undecided: bool,
-    pub(super) may_be_evicted: bool,
+    pub(super) needs_tombstone: bool,
     pub(super) mark_millis: u64,
 }
 
@@ -95,7 +95,7 @@ impl ReadSummary {
                 answered: holders,
                 is_degraded: false,
                 is_undecided: false,
-                may_be_evicted: false,
+                needs_tombstone: false,
                 mark_millis: 0,
             };
         }
@@ -117,7 +117,7 @@ impl ReadSummary {
             answered,
             is_degraded: tally.is_degraded(),
             is_undecided: tally.is_undecided(),
-            may_be_evicted: tally.may_be_evicted(),
+            needs_tombstone: tally.may_be_evicted(),
             mark_millis: tally.mark().map_or(0, |it| it.stamp.millis()),
         }
     }
@@ -434,11 +434,11 @@ impl ReadCoordinator {
         if replies.is_undecided && !degraded {
             return Err(replies);
         }
-        let may_be_evicted = replies.may_be_evicted;
+        let needs_tombstone = replies.needs_tombstone;
         let Some(version) = newest.version() else {
             return Ok(CommandResult {
                 degraded,
-                may_be_evicted,
+                needs_tombstone,
                 mark_millis: replies.mark_millis,
                 ..CommandResult::default()
             });
@@ -479,7 +479,7 @@ impl ReadCoordinator {
             hit,
             version: Some(version),
             degraded,
-            may_be_evicted,
+            needs_tombstone,
             mark_millis: replies.mark_millis,
             ..CommandResult::default()
         })
@@ -500,7 +500,7 @@ impl ReadCoordinator {
         let done = CommandResult {
             version: newest.version(),
             degraded,
-            may_be_evicted: replies.may_be_evicted,
+            needs_tombstone: replies.needs_tombstone,
             mark_millis: replies.mark_millis,
             ..CommandResult::default()
         };

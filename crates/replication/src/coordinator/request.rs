@@ -241,7 +241,7 @@ pub struct CommandResult {
     pub degraded: bool,
     /// For a read without a value: whether the owners that answered may only have evicted it. A later read can then find
     /// it on another owner, so a write that relies on the absence must store a tombstone.
-    pub may_be_evicted: bool,
+    pub needs_tombstone: bool,
     /// For a read without a value: the hybrid time up to which the key may have had versions above `version`, because marks
     /// have replaced them. 0 without such a mark.
     pub mark_millis: u64,

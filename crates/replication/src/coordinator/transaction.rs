@@ -123,8 +123,8 @@ pub struct Observed {
     /// The newest version. It can belong to a deleted or expired value.
     pub version: Option<Version>,
     pub has_value: bool,
-    /// See [`CommandResult::may_be_evicted`](super::CommandResult::may_be_evicted).
-    pub may_be_evicted: bool,
+    /// See [`CommandResult::needs_tombstone`](super::CommandResult::needs_tombstone).
+    pub needs_tombstone: bool,
     /// The time of a mark that can have replaced a version of the key, or 0.
     pub mark_millis: u64,
     /// Whether a write quorum holds the version, so that no later read returns an older one.

@@ -87,7 +87,7 @@ impl AttemptResult {
             version: Some(version),
             stored: self.stored,
             degraded: self.is_degraded,
-            may_be_evicted: false,
+            needs_tombstone: false,
             mark_millis: 0,
             is_near_transaction: false,
             is_simultaneous: false,

@@ -44,7 +44,7 @@ impl Changed {
             // The value has expired or was evicted. Other clients may have seen that, so it must not return.
             (true, false) => is_same && self.change.as_ref().is_some_and(|it| it.content.is_none()),
             // The value has expired by the clock of this node.
-            (false, true) => is_same && !read.may_be_evicted,
+            (false, true) => is_same && !read.needs_tombstone,
             (false, false) => {
                 found.newest.version() <= read.version || self.dependency < Dependency::Version
             }

@@ -45,7 +45,7 @@ pub(super) struct Answer {
     pub(super) newest: Newest,
     /// Whether a write quorum holds the newest version.
     pub(super) is_on_quorum: bool,
-    pub(super) may_be_evicted: bool,
+    pub(super) needs_tombstone: bool,
     pub(super) mark_millis: u64,
     /// The receipt list that the accept round passes on.
     pub(super) receipts: Option<Arc<ReceiptList>>,
@@ -175,7 +175,7 @@ impl DistributedTransaction<'_> {
                         receipts: receipts.map(Arc::new),
                         is_on_quorum: (is_spread || answers.newest.version().is_none())
                             && !answers.is_undecided,
-                        may_be_evicted: answers.may_be_evicted,
+                        needs_tombstone: answers.needs_tombstone,
                         mark_millis: answers.mark_millis,
                         newest: answers.newest,
                         placement,

@@ -74,7 +74,7 @@ impl OwnCopies {
         let observed = Observed {
             version: copy.known.version(),
             has_value,
-            may_be_evicted: copy.may_be_evicted && !context.is_single_owner(key),
+            needs_tombstone: copy.needs_tombstone && !context.is_single_owner(key),
             mark_millis: copy.mark_millis(),
             copy: Some(Box::new(copy)),
             ..Observed::default()
@@ -143,7 +143,7 @@ impl DistributedTransaction<'_> {
             // A quorum may have answered without this node. Its newer record is then not known to be on a quorum.
             if done.version != read.version
                 || !is_same((read.version, read.has_value), (done.version, done.found))
-                || done.may_be_evicted && !read.may_be_evicted
+                || done.needs_tombstone && !read.needs_tombstone
                 || done.mark_millis > read.mark_millis && !read.has_value
             {
                 return Err(Setback::Conflict);

@@ -136,7 +136,7 @@ impl DistributedTransaction<'_> {
         let observed = Observed {
             version: done.version,
             has_value: done.found,
-            may_be_evicted: done.may_be_evicted,
+            needs_tombstone: done.needs_tombstone,
             mark_millis: done.mark_millis,
             is_on_quorum: true,
             ..Observed::default()
@@ -203,7 +203,7 @@ impl DistributedTransaction<'_> {
         let observed = Observed {
             version: answer.newest.version(),
             has_value: answer.has_value() && (hit.is_some() || record.is_none()),
-            may_be_evicted: answer.may_be_evicted,
+            needs_tombstone: answer.needs_tombstone,
             mark_millis: answer.mark_millis,
             is_on_quorum: answer.is_on_quorum,
             is_leased: true,

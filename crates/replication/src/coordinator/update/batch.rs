@@ -231,7 +231,7 @@ impl UpdateCoordinator {
                     .pop()
                     .flatten()
                     .and_then(|mut it| it.pop()?.ok());
-                if let Some(outcome) = outcome.filter(|_| !copy.may_be_evicted) {
+                if let Some(outcome) = outcome.filter(|_| !copy.needs_tombstone) {
                     let outcome = UpdateOutcome {
                         version: copy.known.version().unwrap_or_default(),
                         ..outcome
@@ -359,7 +359,7 @@ impl UpdateCoordinator {
             let is_confirmed = read.and_then(Result::ok).is_some_and(|done| {
                 (done.version, done.found)
                     == (it.known.version(), matches!(it.known, Known::Value(_)))
-                    && !done.may_be_evicted
+                    && !done.needs_tombstone
                     && done.mark_millis <= it.mark_millis
             });
             match is_confirmed {

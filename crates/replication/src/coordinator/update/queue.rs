@@ -396,7 +396,7 @@ impl UpdateCoordinator {
             .expires_at
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
         CommandResult {
-            may_be_evicted: false,
+            needs_tombstone: false,
             mark_millis: 0,
             is_near_transaction: false,
             is_simultaneous: false,

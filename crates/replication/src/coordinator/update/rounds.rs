@@ -294,7 +294,7 @@ impl UpdateCoordinator {
         let done = Box::pin(read).await.ok()?;
         // Another owner may still have the value. The rounds supersede it, so that the absence that the updates have seen
         // is final.
-        if done.may_be_evicted {
+        if done.needs_tombstone {
             return None;
         }
         let (newest, mark_millis) = (done.version, done.mark_millis);
