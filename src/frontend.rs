@@ -2,7 +2,9 @@
 //!
 //! - [`request_guard`]: admission, deadlines and metrics of every client request; `access`: authentication and
 //!   authorisation.
-//! - [`convert`], `limits`, [`deadline`]: conversion and validation of requests; `keyspace`: scans and flushes.
+//! - [`convert`], `limits`, [`deadline`]: conversion and validation of requests; `keyspace`: scans and flushes;
+//!   `prefixes`: deletes by prefix.
+//! - [`fills`]: fill tokens, and the reads that wait for fills.
 //! - [`status`]: errors as gRPC and HTTP statuses; `rejections`: encoded responses to requests that are shed.
 //! - [`transit`]: memory budget for large messages and responses.
 //! - `connections`: accepts the connections of all ports; [`idle`]: closes idle connections; `socket`: connections that
@@ -15,10 +17,12 @@ pub mod cluster;
 pub(crate) mod connections;
 pub mod convert;
 pub mod deadline;
+pub mod fills;
 pub mod idle;
 pub(crate) mod key_events;
 pub(crate) mod keyspace;
 pub(crate) mod limits;
+mod prefixes;
 pub(crate) mod rejections;
 pub mod request_guard;
 mod rewrites;

@@ -4,7 +4,7 @@
 //! - `keys`: reads and writes of single keys; `parameters`, `conditions`: parsing of requests, and entity tags;
 //!   `responses`: responses.
 //! - `upload`: receives values; `unread`: discards request bodies that no handler reads.
-//! - `keyspace`: listing and flushing of keys.
+//! - `keyspace`: listing, deleting and flushing of many keys.
 //! - `probes`: health, metrics and cluster status; `debug`: profiles.
 //! - `console`: the web console; `browser`: defences against web pages of other sites.
 
@@ -53,7 +53,10 @@ fn router(guard: Arc<RequestGuard>, debugging: Debugging, console: Console) -> R
         .route("/startupz", get(probes::started))
         .route("/metrics", get(probes::metrics))
         .route("/api/v1/overview", get(probes::overview))
-        .route("/v1/keys", get(keyspace::list))
+        .route(
+            "/v1/keys",
+            get(keyspace::list).delete(keyspace::delete_prefix),
+        )
         .route("/v1/flush", post(keyspace::flush))
         // Keys may contain slashes. The route without a key lets an empty key get a specific error instead of 404.
         .route("/v1/keys/", keys.clone())

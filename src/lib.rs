@@ -27,8 +27,8 @@ pub mod usage;
 #[cfg(feature = "planted-bugs")]
 pub use shard_cache_core::planted;
 pub use shard_cache_core::{
-    collections, event, intent, key, operation, patch, proposal, protocol, quorum, ring, slot_set,
-    store, survey, trace, tree, update, value, version,
+    collections, envelope, event, intent, key, operation, patch, proposal, protocol, quorum, ring,
+    slot_set, store, survey, trace, tree, update, value, version,
 };
 use shard_cache_core::{pattern, receipts, scale, sync};
 pub use shard_cache_rdb as rdb;

@@ -35,6 +35,7 @@ retention:
 tree: retention time
 value: retention tree
 collections: tree value
+envelope: collections value version
 event:
 key:
 named:
@@ -50,9 +51,9 @@ version: sync
 receipts: version
 slot_set: key
 intent: key patch tree value version
-store: collections intent key planted receipts slot_set sync tree value version
+store: collections envelope intent key planted receipts slot_set sync tree value version
 ring: key protocol slot_set time version
-update: collections store tree value version
+update: collections envelope store tree value version
 patch: tree value version
 proposal: intent key patch receipts ring store
 operation: intent key patch proposal receipts ring store time trace update version

@@ -6,7 +6,8 @@ use shard_cache_proto::{
     cache::{
         DeleteManyRequest, DeleteRequest, ExistsManyRequest, ExistsRequest, Explain, Failure,
         GetManyRequest, GetRequest, HealthRequest, HealthResponse, SetItem, SetManyRequest,
-        SetRequest, delete_result, exists_result, get_result, set_item, set_request, set_result,
+        SetRequest, delete_request, delete_result, exists_result, get_result, set_item,
+        set_request, set_result,
     },
     cluster::{
         HistoryRequest, HistoryResponse, MembersRequest, MembersResponse, OwnersRequest,
@@ -210,6 +211,7 @@ impl Client {
             consistency: options.consistency.to_wire(),
             degrade: options.degrade,
             explain,
+            fill: None,
         };
         let send = async |mut cache: Cache, request| cache.get(request).await;
         let answer = self.call(CallTarget::one("GET", key), message, options, send);
@@ -256,6 +258,7 @@ impl Client {
             consistency: options.consistency.to_wire(),
             degrade: options.degrade,
             explain,
+            ..SetRequest::default()
         };
         let send = async |mut cache: Cache, request| cache.set(request).await;
         let answer = self.call(CallTarget::one("SET", key), message, options, send);
@@ -267,17 +270,18 @@ impl Client {
     /// # Errors
     /// See [`ClientError`]. [`ClientError::outcome`] tells whether the key may have been deleted.
     pub async fn delete(&self, key: &str, options: &CallOptions) -> Result<Deleted, ClientError> {
-        self.delete_one(key, options, false).await.outcome
+        self.delete_one(key, None, options, false).await.outcome
     }
 
     /// Same as [`Self::delete`], but also returns how the node executed the request.
     pub async fn delete_explained(&self, key: &str, options: &CallOptions) -> Explained<Deleted> {
-        self.delete_one(key, options, true).await
+        self.delete_one(key, None, options, true).await
     }
 
-    async fn delete_one(
+    pub(crate) async fn delete_one(
         &self,
         key: &str,
+        mode: Option<delete_request::Mode>,
         options: &CallOptions,
         explain: bool,
     ) -> Explained<Deleted> {
@@ -286,6 +290,7 @@ impl Client {
             consistency: options.consistency.to_wire(),
             degrade: options.degrade,
             explain,
+            mode,
         };
         let send = async |mut cache: Cache, request| cache.delete(request).await;
         let answer = self.call(CallTarget::one("DELETE", key), message, options, send);
@@ -348,6 +353,7 @@ impl Client {
             keys: keys.iter().map(|key| (*key).to_owned()).collect(),
             consistency: options.consistency.to_wire(),
             degrade: options.degrade,
+            fill: None,
         };
         let send = async |mut cache: Cache, request| cache.get_many(request).await;
         let subject = CallTarget::many("GET", keys.len());
@@ -383,6 +389,7 @@ impl Client {
                 set_request::Data::ValueBytes(bytes) => set_item::Data::ValueBytes(bytes),
             }),
             ttl: ttl.to_wire(),
+            ..SetItem::default()
         };
         let message = SetManyRequest {
             items: values.into_iter().map(item).collect(),
@@ -416,6 +423,7 @@ impl Client {
             keys: keys.iter().map(|key| (*key).to_owned()).collect(),
             consistency: options.consistency.to_wire(),
             degrade: options.degrade,
+            keep_stale: None,
         };
         let send = async |mut cache: Cache, request| cache.delete_many(request).await;
         let subject = CallTarget::many("DELETE", keys.len());

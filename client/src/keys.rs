@@ -1,6 +1,8 @@
 //! Calls on all keys of the cluster.
 
-use shard_cache_proto::cache::{FlushRequest, ScanRequest};
+use std::time::Duration;
+
+use shard_cache_proto::cache::{DeletePrefixRequest, FlushRequest, ScanRequest};
 
 use crate::{
     client::{CallTarget, Client},
@@ -9,11 +11,13 @@ use crate::{
     request::CallOptions,
 };
 
+/// The default timeout of a delete by prefix, which is the longest that a node allows by default.
+const DELETE_PREFIX_TIMEOUT: Duration = Duration::from_secs(30);
+
 /// A scan of the cluster's keys, page by page. Create it with [`Client::scan`].
 ///
 /// A key that exists during the whole scan is returned at least once, even if nodes fail, join or leave meanwhile. It
-/// may be returned more than once. Keys that are added or deleted during the scan may or may not be returned. If nodes
-/// evict entries, the scan can miss a key that a read still finds.
+/// may be returned more than once. Keys that are added or deleted during the scan may or may not be returned.
 #[derive(Clone, Debug)]
 pub struct Scan {
     client: Client,
@@ -49,6 +53,30 @@ impl Client {
             cursor: Some(0),
             binary_keys: 0,
         }
+    }
+
+    /// Deletes the keys that begin with `prefix`, which must not be empty. Returns how many had a value.
+    ///
+    /// Keys that are written during the call may remain. The call ignores all `options` except the timeout, which is 30 s
+    /// by default.
+    ///
+    /// # Errors
+    /// See [`ClientError`]. Some keys may have been deleted, and you can repeat the call.
+    pub async fn delete_prefix(
+        &self,
+        prefix: &str,
+        options: &CallOptions,
+    ) -> Result<u64, ClientError> {
+        let message = DeletePrefixRequest {
+            prefix: prefix.to_owned(),
+        };
+        let options = CallOptions {
+            timeout: options.timeout.or(Some(DELETE_PREFIX_TIMEOUT)),
+            ..*options
+        };
+        let send = async |mut cache: Cache, request| cache.delete_prefix(request).await;
+        let answer = self.call(CallTarget::all("DELETE"), message, &options, send);
+        Ok(answer.await.map_err(|(error, _)| error)?.deleted())
     }
 
     /// Deletes all keys of the cluster, except those that Redis clients have written to databases 1 to 15.

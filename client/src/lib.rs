@@ -20,9 +20,10 @@
 //! | [`get`](Client::get), [`exists`](Client::exists) | read a key |
 //! | [`set`](Client::set), [`delete`](Client::delete) | write a key |
 //! | [`get_many`](Client::get_many), [`set_many`](Client::set_many), ... | the same for a batch of keys |
+//! | [`get_or_load`](Client::get_or_load), [`invalidate`](Client::invalidate) | a cache in front of a database |
 //! | [`update`](Client::update) | atomic update: compare-and-set, counters, appends |
 //! | [`lock`](Client::lock) | distributed lock with a fencing token |
-//! | [`scan`](Client::scan), [`flush`](Client::flush) | list or delete the keys of the whole cluster |
+//! | [`scan`](Client::scan), [`delete_prefix`](Client::delete_prefix), [`flush`](Client::flush) | list or delete the keys of the whole cluster |
 //!
 //! # Connections
 //!
@@ -57,6 +58,7 @@ mod connector;
 mod deadline;
 mod endpoint;
 mod error;
+mod fill;
 mod keys;
 mod lock;
 mod names;
@@ -74,6 +76,7 @@ mod update;
 pub use admin::{DrainProgresses, HintTarget};
 pub use client::{Client, Explained};
 pub use error::{ClientError, Outcome};
+pub use fill::{LoadOptions, Loaded};
 pub use keys::Scan;
 pub use lock::{Lock, LockOptions};
 pub use names::{HostAddresses, HostResolver, install_resolver, resolve_host};

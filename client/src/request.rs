@@ -71,15 +71,10 @@ pub enum Ttl {
 
 impl Ttl {
     pub(crate) fn to_wire(self) -> Option<cache::Ttl> {
-        let of = |duration: Duration| cache::Ttl {
-            // If the seconds do not fit into `i64`, send the maximum, which the node rejects as too long.
-            seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
-            nanos: i32::try_from(duration.subsec_nanos()).unwrap_or_default(),
-        };
         match self {
             Self::Default => None,
-            Self::Never => Some(of(Duration::ZERO)),
-            Self::After(duration) => Some(of(duration)),
+            Self::Never => Some(wire_duration(Duration::ZERO)),
+            Self::After(duration) => Some(wire_duration(duration)),
         }
     }
 }
@@ -271,6 +266,14 @@ impl TryFrom<cache::GetResponse> for Read {
             version: wire.version.map(Into::into),
             degraded: wire.degraded,
         })
+    }
+}
+
+pub(crate) fn wire_duration(duration: Duration) -> cache::Ttl {
+    cache::Ttl {
+        // If the seconds do not fit into `i64`, send the maximum, which the node rejects as too long.
+        seconds: i64::try_from(duration.as_secs()).unwrap_or(i64::MAX),
+        nanos: i32::try_from(duration.subsec_nanos()).unwrap_or_default(),
     }
 }
 

@@ -29,6 +29,8 @@ pub struct Update {
     condition: Option<update_request::Condition>,
     change: update_request::Change,
     ttl: Ttl,
+    /// Whether `ttl` applies only to a new value.
+    is_ttl_initial: bool,
 }
 
 impl Update {
@@ -37,6 +39,7 @@ impl Update {
             condition: None,
             change,
             ttl: Ttl::Default,
+            is_ttl_initial: false,
         }
     }
 
@@ -113,7 +116,15 @@ impl Update {
     /// `touch`, it uses the node setting `server.cache.default_ttl`.
     #[must_use]
     pub const fn ttl(mut self, ttl: Ttl) -> Self {
-        self.ttl = ttl;
+        (self.ttl, self.is_ttl_initial) = (ttl, false);
+        self
+    }
+
+    /// Sets the time to live only if the update creates the value, as for a counter of a fixed window. Replaces
+    /// [`ttl`](Self::ttl).
+    #[must_use]
+    pub const fn initial_ttl(mut self, ttl: Ttl) -> Self {
+        (self.ttl, self.is_ttl_initial) = (ttl, true);
         self
     }
 
@@ -136,7 +147,8 @@ impl Update {
             key: key.to_owned(),
             condition: self.condition,
             change: Some(self.change),
-            ttl,
+            ttl: ttl.filter(|_| !self.is_ttl_initial),
+            initial_ttl: ttl.filter(|_| self.is_ttl_initial),
             consistency: options.consistency.to_wire(),
             explain,
         }

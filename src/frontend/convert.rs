@@ -98,7 +98,7 @@ pub enum Invalid {
     #[error("consistency {value} is unknown: 0 (default), 1 ONE, 2 QUORUM and 3 ALL are allowed")]
     Consistency { value: i32 },
     #[error(
-        "consistency ONE is not allowed for updates, because a single owner may not have the newest value: use QUORUM (the default) or ALL"
+        "consistency ONE is not allowed for updates and fills, because a single owner may not have the newest value: use QUORUM (the default) or ALL"
     )]
     UpdateByOne,
     #[error(
@@ -111,7 +111,7 @@ pub enum Invalid {
     /// `if_version` is not a version that a value can have.
     #[error("if_version is not a valid version: use the version of an earlier response unchanged")]
     NoVersion,
-    /// A parameter of the URL has an invalid value.
+    /// A parameter of the URL, or a field of a message, has an invalid value.
     #[error("{name}: {reason}")]
     Parameter {
         name: &'static str,
@@ -132,6 +132,8 @@ pub enum Invalid {
     LongAnswer { max: usize },
     #[error("prefix has {size} bytes: at most {max} are allowed ({MAX_KEY_SIZE})")]
     LongPrefix { size: usize, max: usize },
+    #[error("prefix is empty: to remove all keys, flush the cache")]
+    EmptyPrefix,
     #[error("limit is {limit}: a page has at most {max} keys ({MAX_BATCH_ITEMS})")]
     PageLimit { limit: usize, max: usize },
     /// The message exceeds the size limit of the method. It was not read.
@@ -164,6 +166,21 @@ impl Invalid {
         }
     }
 
+    /// The same error for a duration in another field than `ttl`.
+    pub(crate) fn of_field(self, name: &'static str) -> Self {
+        let reason = match self {
+            Self::NegativeTtl { seconds, nanos } => {
+                format!("{seconds} s, {nanos} ns; expected no negative time")
+            }
+            Self::LongTtl { seconds } => {
+                format!("{seconds} s; at most {TTL_SECONDS_MAX} s (10 years) are allowed")
+            }
+            Self::TtlNanos { nanos } => format!("nanos is {nanos}; 0 to 999999999 are allowed"),
+            other => return other,
+        };
+        Self::Parameter { name, reason }
+    }
+
     /// The invalid field of the request.
     #[must_use]
     pub const fn field(&self) -> &'static str {
@@ -182,7 +199,7 @@ impl Invalid {
             Self::Parameter { name, .. } => name,
             Self::Parameters { .. } => "parameters",
             Self::BatchCount { .. } | Self::BatchSize { .. } | Self::LongAnswer { .. } => "batch",
-            Self::LongPrefix { .. } => "prefix",
+            Self::LongPrefix { .. } | Self::EmptyPrefix => "prefix",
             Self::PageLimit { .. } => "limit",
             Self::LongMessage { bound, .. } | Self::LongInflated { bound, .. } => bound.field(),
             Self::Malformed { .. } => "message",
@@ -272,6 +289,10 @@ pub(crate) fn request(
             Detail::ResultOnly
         },
     };
+    let options = match command {
+        Command::Update { .. } => update_options(options)?,
+        _ => options,
+    };
     Ok(Request {
         key,
         command,
@@ -302,6 +323,31 @@ pub(crate) fn wire_ttl(received: Option<pb::Ttl>) -> Result<Ttl, Invalid> {
     match (u64::try_from(seconds), u32::try_from(nanos)) {
         (Ok(seconds), Ok(nanos)) => ttl(Duration::new(seconds, nanos)),
         _ => Err(Invalid::NegativeTtl { seconds, nanos }),
+    }
+}
+
+/// Converts a duration in another field than `ttl`. It has the same limits.
+pub(crate) fn wire_duration(
+    name: &'static str,
+    received: Option<pb::Ttl>,
+) -> Result<Option<Duration>, Invalid> {
+    let ttl = wire_ttl(received).map_err(|invalid| invalid.of_field(name))?;
+    Ok(received.map(|_| match ttl {
+        Ttl::After(duration) => duration,
+        Ttl::Default | Ttl::Never | Ttl::Keep(_) => Duration::ZERO,
+    }))
+}
+
+/// The time to live of an update. `initial` applies only if the update creates the value.
+pub(crate) fn update_ttl(ttl: Ttl, initial: Option<Duration>) -> Result<Ttl, Invalid> {
+    match (ttl, initial) {
+        (_, None) => Ok(ttl),
+        (Ttl::Default, Some(_)) => Ok(Ttl::Keep(initial.filter(|it| !it.is_zero()))),
+        (_, Some(_)) => Err(Invalid::Parameter {
+            name: "initial_ttl",
+            reason: "it excludes ttl, which also replaces the expiry of an existing value"
+                .to_owned(),
+        }),
     }
 }
 

@@ -12,6 +12,7 @@ use super::{RequestGuard, rewrites::version_condition};
 use crate::{
     clock::{Clock, Monotonic},
     coordinator::{Command, CommandResult, Coordinator, Outcome, Request, RequestError, Ttl},
+    envelope::FillChange,
     event::Event,
     key::Key,
     notifications::{EndedValue, Notifications, OpenWrite},
@@ -50,12 +51,16 @@ impl<'a> Write<'a> {
                 Change::Set(_) => ([Some("set"), expire(ttl)], true),
                 Change::Add(_) => ([Some("incrby"), expire(ttl)], true),
                 Change::Append(_) => ([Some("append"), expire(ttl)], true),
-                Change::Delete | Change::Remove => ([Some("del"), None], false),
+                Change::Delete | Change::Remove | Change::Fill(FillChange::Invalidate(_)) => {
+                    ([Some("del"), None], false)
+                }
                 Change::Touch => (
                     [expire(ttl), (*ttl == Ttl::Never).then_some("persist")],
                     false,
                 ),
-                Change::Keep | Change::Function(_) | Change::Encoded(_) => return None,
+                Change::Keep | Change::Fill(_) | Change::Function(_) | Change::Encoded(_) => {
+                    return None;
+                }
             },
         };
         Some(Box::new(Self {

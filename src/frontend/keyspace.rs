@@ -14,7 +14,7 @@ use crate::{
     clock::Monotonic,
     coordinator::CommandResult,
     key::Database,
-    keyspace::{ScanPage, ScanRequest, Scope},
+    keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
     security::Access,
     telemetry::{Api, Op, traces::Span},
 };
@@ -29,13 +29,13 @@ pub(crate) struct RequestContext {
     pub(crate) at: Monotonic,
     pub(crate) deadline: Result<Monotonic, ApiError>,
     /// Whether the client has set no deadline, so that a flush waits for its outcome.
-    awaits_outcome: bool,
+    pub(super) awaits_outcome: bool,
     /// The tracing span. `None` if the request is not sampled.
     pub(crate) span: Option<Box<Span>>,
 }
 
 /// Parameters of a scan, before validation.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct ScanParameters {
     pub(crate) database: Database,
     pub(crate) prefix: Bytes,
@@ -74,6 +74,25 @@ impl RequestGuard {
         context: RequestContext,
         parameters: ScanParameters,
     ) -> Result<ScanPage, ApiError> {
+        self.scan_in(&self.keyspace, context, parameters).await
+    }
+
+    /// Like [`Self::scan_all_keys`], for keys to delete.
+    pub(crate) async fn scan_for_deletion(
+        &self,
+        context: RequestContext,
+        parameters: ScanParameters,
+    ) -> Result<ScanPage, ApiError> {
+        self.scan_in(&self.keyspace.for_deletion(), context, parameters)
+            .await
+    }
+
+    async fn scan_in(
+        &self,
+        keyspace: &Keyspace,
+        context: RequestContext,
+        parameters: ScanParameters,
+    ) -> Result<ScanPage, ApiError> {
         let mut page = ScanPage::default();
         {
             let page_out = &mut page;
@@ -88,7 +107,7 @@ impl RequestGuard {
                     keys_max,
                     deadline: context.deadline?,
                 };
-                *page_out = self.keyspace.scan(request).await?;
+                *page_out = keyspace.scan(request).await?;
                 Ok(CommandResult::default())
             });
             self.execute(context.api, Op::Scan, context.at, context.span, work)

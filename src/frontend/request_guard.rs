@@ -13,7 +13,7 @@ mod value_sizes;
 
 pub use refusals::Refusals;
 pub(crate) use single_owner::SingleOwnerRequests;
-pub(crate) use traced::within_span;
+pub(crate) use traced::{SpanResult, in_call_span, within_span};
 pub(crate) use traffic::Origin;
 
 use std::{pin::Pin, sync::Arc, time::Duration};

@@ -16,9 +16,11 @@ pub(super) fn version_condition(request: &Request) -> Option<Version> {
     match &request.command {
         Command::Update { what, .. } => match what.0 {
             Condition::Version(version) => Some(version),
-            Condition::Always | Condition::Absent | Condition::Present | Condition::Value(_) => {
-                None
-            }
+            Condition::Always
+            | Condition::Absent
+            | Condition::Present
+            | Condition::Value(_)
+            | Condition::Token(_) => None,
         },
         Command::Get
         | Command::Evaluate(_)

@@ -67,10 +67,13 @@ pub enum ApiError {
     Expired,
     /// An update was applied, but the memory budget for responses had no room for its response. A retry could apply the
     /// update twice.
-    #[error(
-        "the update was applied, but there was no room for the response with the previous value"
-    )]
+    #[error("the update was applied, but there was no room for the response")]
     ResponseDropped,
+    /// The deadline of a delete by prefix has passed. A retry is safe.
+    #[error(
+        "deadline exceeded: {deleted} keys are deleted, and others may remain; repeat the request"
+    )]
+    PartlyDeleted { deleted: u64 },
 }
 
 impl From<Unavailable> for ApiError {
@@ -139,7 +142,7 @@ impl ApiError {
                 (Code::Unavailable, StatusCode::SERVICE_UNAVAILABLE, Label::Unavailable, error.reason()),
             Self::ResponseDropped | Self::Request(RequestError::Unknown { .. } | RequestError::Unanswered) =>
                 (Code::Unknown, StatusCode::BAD_GATEWAY, Label::Unknown, "outcome_unknown"),
-            Self::Expired | Self::Request(RequestError::ReadTimeout { .. } | RequestError::WriteTimeout { .. }) =>
+            Self::Expired | Self::PartlyDeleted { .. } | Self::Request(RequestError::ReadTimeout { .. } | RequestError::WriteTimeout { .. }) =>
                 (Code::DeadlineExceeded, StatusCode::GATEWAY_TIMEOUT, Label::DeadlineExceeded, "deadline_exceeded"),
         };
         Statuses { code, http, label, reason }

@@ -2,13 +2,15 @@
 //! response messages of each method.
 
 pub(super) mod batch;
+mod fill;
 #[cfg(test)]
 mod tests;
 mod update;
 
-use std::{pin::pin, sync::Arc};
+use std::{pin::pin, sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use http_body::Body;
 use prost::Message;
 use shard_cache_proto::cache as pb;
@@ -25,10 +27,12 @@ use super::{
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult, Request},
+    envelope::FillChange,
     frontend::{
         ApiError, Invalid, Limits,
-        convert::{self, Window, request, value, wire_left, wire_ttl, wire_version},
+        convert::{self, Window, request, value, wire_duration, wire_left, wire_ttl, wire_version},
         deadline::grpc_timeout,
+        fills,
         keyspace::{RequestContext, ScanParameters},
         limits::MessageLimit,
         request_guard::RequestGuard,
@@ -120,14 +124,20 @@ impl CacheApi {
         window: Result<Window, ApiError>,
         message: M,
     ) -> impl Future<Output = Result<M::Response, ExplainedError>> {
-        let span = self.guard.begin_span(M::METHOD, M::OP, metadata.as_ref());
-        self.execute_request::<M>(span, arrived, move || self.request_of(message, window?))
+        let op = message.op();
+        let span = self.guard.begin_span(M::METHOD, op, metadata.as_ref());
+        let executed =
+            self.execute_request(op, span, arrived, move || self.request_of(message, window?));
+        executed.map(|result| result.map(|(done, explain)| M::response(done, explain)))
     }
 
     /// Validates a message, and checks the client's permission for its key.
     fn request_of<M: KeyMessage>(&self, message: M, window: Window) -> Result<Request, ApiError> {
-        let request = message.request(window, &self.guard.limits)?;
-        self.guard.check_key(&self.access, M::OP, &request.key)?;
+        let (permission, stale_after) = (message.permission(), message.stale_after()?);
+        let mut request = message.request(window, &self.guard.limits)?;
+        self.guard
+            .check_key(&self.access, permission, &request.key)?;
+        self.guard.seal(&mut request.command, stale_after)?;
         if let Some(caller) = &self.caller {
             self.guard
                 .note_request(&caller.origin, &self.access, &request);
@@ -136,12 +146,13 @@ impl CacheApi {
     }
 
     /// Executes a request. Calls `request` only if the node admits it.
-    async fn execute_request<M: KeyMessage>(
+    async fn execute_request(
         &self,
+        op: Op,
         span: Option<Box<Span>>,
         arrived: Monotonic,
         request: impl FnOnce() -> Result<Request, ApiError>,
-    ) -> Result<M::Response, ExplainedError> {
+    ) -> Result<(CommandResult, Option<Box<pb::Explain>>), ExplainedError> {
         let guard = &self.guard;
         let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
         let mut explanation = None;
@@ -149,11 +160,9 @@ impl CacheApi {
         let result = {
             let work = pin!(async move {
                 let (key, execution) = {
-                    let request = Request {
-                        trace,
-                        ..request()?
-                    };
-                    let key = matches!(M::OP, Op::Get | Op::Update).then(|| request.key.clone());
+                    let mut request = request()?;
+                    request.trace = trace.or(request.trace);
+                    let key = matches!(op, Op::Get | Op::Update).then(|| request.key.clone());
                     (key, guard.coordinate(request))
                 };
                 let outcome = execution.await;
@@ -165,7 +174,7 @@ impl CacheApi {
                     .map(|it| convert::check_readable(&it.value, &guard.limits))
                 {
                     // An update has been executed, so its response only lacks the previous value.
-                    match M::OP {
+                    match op {
                         Op::Update => done.hit = None,
                         _ => return Err(large.into()),
                     }
@@ -173,14 +182,14 @@ impl CacheApi {
                 key.iter().for_each(|key| self.note_response(key, &done));
                 Ok(done)
             });
-            guard.execute(Api::Grpc, M::OP, arrived, span, work).await
+            guard.execute(Api::Grpc, op, arrived, span, work).await
         };
         let explain = explanation.map(|explanation| {
             let explain = convert::wire_explain(*explanation, &guard.node, &*guard.clock);
             Box::new(explain)
         });
         match result {
-            Ok(done) => Ok(M::response(done, explain)),
+            Ok(done) => Ok((done, explain)),
             Err(error) => Err(ExplainedError { error, explain }),
         }
     }
@@ -197,17 +206,21 @@ impl CacheApi {
         let until = window.as_ref().map_or(arrived, |it| it.deadline);
         let answered = self.execute_for(metadata, arrived, window, message);
         async move {
-            let answer = answered.await;
-            if let Err(refused) = &answer
-                && let ApiError::Overloaded(_) = refused.error
-            {
-                // The delay is rare. Its future is boxed, because it would otherwise enlarge the future of every
-                // request.
-                let guard = &*self.guard;
-                Box::pin(guard.refusals.delay(&*guard.clock, until)).await;
+            match answered.await {
+                Ok(response) => Ok(response),
+                // The future of an error is boxed, because it would otherwise enlarge the future of every request.
+                Err(refused) => Err(Box::pin(self.refuse(refused, until)).await),
             }
-            Ok(answer?)
         }
+    }
+
+    /// The status of a failed request. Delays that of a shed request, at most `until` its deadline.
+    async fn refuse(&self, refused: ExplainedError, until: Monotonic) -> Status {
+        if let ApiError::Overloaded(_) = refused.error {
+            let guard = &*self.guard;
+            guard.refusals.delay(&*guard.clock, until).await;
+        }
+        refused.into()
     }
 
     /// Executes `GetMany`.
@@ -229,6 +242,21 @@ pub trait KeyMessage: Sized {
     const METHOD: &'static str;
     type Response;
 
+    /// The operation in metrics and for admission. Some Sets and Deletes are updates.
+    fn op(&self) -> Op {
+        Self::OP
+    }
+
+    /// The operation whose permissions the client needs.
+    fn permission(&self) -> Op {
+        Self::OP
+    }
+
+    /// The time after which the written value is stale.
+    fn stale_after(&self) -> Result<Option<Duration>, Invalid> {
+        Ok(None)
+    }
+
     /// Validates and converts the message.
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid>;
 
@@ -240,6 +268,14 @@ impl KeyMessage for pb::SetRequest {
     const METHOD: &'static str = "cache.CacheService/Set";
     type Response = pb::SetResponse;
 
+    fn op(&self) -> Op {
+        self.fill_token.map_or(Op::Set, |_| Op::Update)
+    }
+
+    fn stale_after(&self) -> Result<Option<Duration>, Invalid> {
+        wire_duration("stale_after", self.stale_after)
+    }
+
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
         use pb::set_request::Data;
 
@@ -248,10 +284,8 @@ impl KeyMessage for pb::SetRequest {
             Some(Data::ValueBytes(bytes)) => (bytes, Form::Bytes),
             None => return Err(Invalid::NoPayload),
         };
-        let command = Command::Set {
-            value: value(bytes, form, limits)?,
-            ttl: wire_ttl(self.ttl)?,
-        };
+        let token = self.fill_token.map(fills::token);
+        let command = fills::set(value(bytes, form, limits)?, wire_ttl(self.ttl)?, token);
         request(
             self.key,
             command,
@@ -265,6 +299,7 @@ impl KeyMessage for pb::SetRequest {
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> pb::SetResponse {
         pb::SetResponse {
+            applied: done.updated.map(|it| it.unmet.is_none()),
             version: done.version.map(wire_version),
             stored: done.stored.into(),
             degraded: done.degraded,
@@ -278,8 +313,12 @@ impl KeyMessage for pb::GetRequest {
     const METHOD: &'static str = "cache.CacheService/Get";
     type Response = EncodedGetResponse;
 
+    fn permission(&self) -> Op {
+        self.fill.map_or(Op::Get, |_| Op::Update)
+    }
+
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
-        request(
+        let mut request = request(
             self.key,
             Command::Get,
             self.consistency,
@@ -287,7 +326,11 @@ impl KeyMessage for pb::GetRequest {
             self.explain,
             window,
             limits,
-        )
+        )?;
+        if self.fill.is_some() {
+            request.options = convert::update_options(request.options)?;
+        }
+        Ok(request)
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> EncodedGetResponse {
@@ -300,6 +343,8 @@ impl KeyMessage for pb::GetRequest {
             version: done.version.map(wire_version),
             degraded: done.degraded,
             explain,
+            fill_token: 0,
+            stale: false,
         };
         EncodedGetResponse { value, rest }
     }
@@ -310,10 +355,24 @@ impl KeyMessage for pb::DeleteRequest {
     const METHOD: &'static str = "cache.CacheService/Delete";
     type Response = pb::DeleteResponse;
 
+    fn op(&self) -> Op {
+        self.mode.map_or(Op::Delete, |_| Op::Update)
+    }
+
     fn request(self, window: Window, limits: &Limits) -> Result<Request, Invalid> {
+        use pb::delete_request::Mode;
+
+        let command = match self.mode {
+            None => Command::Delete,
+            Some(Mode::KeepStale(time)) => {
+                let time = wire_duration("keep_stale", Some(time))?;
+                fills::change(FillChange::Invalidate(time.unwrap_or_default()))
+            }
+            Some(Mode::FillToken(token)) => fills::change(FillChange::Release(fills::token(token))),
+        };
         request(
             self.key,
-            Command::Delete,
+            command,
             self.consistency,
             self.degrade,
             self.explain,
@@ -382,7 +441,14 @@ impl CacheApi {
                 let answer = |request| self.get_many(metadata, request);
                 let answer = match call.messages(batch).single().await {
                     Ok(received) => {
-                        with_room(&caller, received, Message::encoded_len, answer).await
+                        with_room(
+                            &caller,
+                            received,
+                            Message::encoded_len,
+                            batch::has_tokens,
+                            answer,
+                        )
+                        .await
                     }
                     Err(refused) => Err(refused),
                 };
@@ -416,6 +482,20 @@ impl CacheApi {
                     Ok(self.guard.scan(context, parameters).await?)
                 };
                 call.unary(key, scan).await
+            }
+            "/cache.CacheService/DeletePrefix" => {
+                let delete = async |request: pb::DeletePrefixRequest| {
+                    let context =
+                        self.context("cache.CacheService/DeletePrefix", Op::Delete, metadata);
+                    let deleted = self
+                        .guard
+                        .delete_prefix(context, request.prefix.into())
+                        .await?;
+                    Ok(pb::DeletePrefixResponse {
+                        deleted: Some(deleted),
+                    })
+                };
+                call.unary(key, delete).await
             }
             "/cache.CacheService/Flush" => {
                 let flush = async |_: pb::FlushRequest| {

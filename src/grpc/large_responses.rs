@@ -35,11 +35,13 @@ thread_local! {
 }
 
 /// Executes a call with `answer`, and reserves room for its response. `bytes` returns the number of bytes to reserve.
-/// `answer` runs again if the call had to wait for room.
+/// `answer` runs again if the call had to wait for room, unless `has_effect` says that its response stems from a change.
+/// Such a response is kept while it waits.
 pub(super) async fn with_room<M, T, F>(
     caller: &Caller,
     received: Received<M>,
     bytes: impl Fn(&T) -> usize,
+    has_effect: impl Fn(&T) -> bool,
     answer: impl Fn(M) -> F,
 ) -> Result<(T, Reservation), Status>
 where
@@ -63,6 +65,13 @@ where
         let room = enough.map(|(_, room)| room);
         if let Some(room) = room.or_else(|| transit.try_reserve(bytes)) {
             return Ok((answer, room));
+        }
+        if has_effect(&answer) {
+            let room = transit.reserve(bytes).await;
+            return Ok((
+                answer,
+                room.map_err(|_overloaded| ApiError::ResponseDropped)?,
+            ));
         }
         drop(answer);
         let room = transit.reserve(bytes).await;

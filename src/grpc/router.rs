@@ -163,10 +163,18 @@ impl Router {
                 let api = router.api.for_caller(&call);
                 let caller = Arc::clone(&call.caller);
                 let (metadata, messages) = router.open(call, MessageLimit::of_key);
-                let read = |request: pb::GetRequest| api.execute(&metadata, request);
+                let read = |request| api.get(&metadata, request);
+                let has_token = |it: &EncodedGetResponse| it.rest.fill_token != 0;
                 let answer = match messages.single().await {
                     Ok(received) => {
-                        with_room(&caller, received, EncodedGetResponse::bytes, read).await
+                        with_room(
+                            &caller,
+                            received,
+                            EncodedGetResponse::bytes,
+                            has_token,
+                            read,
+                        )
+                        .await
                     }
                     Err(refused) => Err(router.count(Op::Get, refused)),
                 };

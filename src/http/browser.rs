@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use http::{HeaderMap, header, request::Parts, uri::Authority};
 
+use super::parameters::KeyParameters;
 use crate::security::Accounts;
 
 const FETCH_SITE: &str = "sec-fetch-site";
@@ -15,8 +16,10 @@ pub(super) const CONSOLE_HEADER: &str = "x-shardcache-console";
 
 /// Whether a page of another site has made a browser send a request that may change something.
 pub(super) fn is_cross_site_change(request: &Parts) -> bool {
-    !request.method.is_safe()
-        && (request.headers.get(FETCH_SITE)).is_some_and(|it| it == "cross-site")
+    let fills =
+        || KeyParameters::parse(&request.method, &request.uri).is_ok_and(|it| it.fill.is_some());
+    (request.headers.get(FETCH_SITE)).is_some_and(|it| it == "cross-site")
+        && (!request.method.is_safe() || fills())
 }
 
 /// Whether a request has reached the node without a proxy, and under a name that no other party controls. A foreign

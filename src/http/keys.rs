@@ -24,10 +24,15 @@ use crate::{
     clock::Monotonic,
     collections::{JsonPage, kind_of, page_to_json},
     coordinator::{Command, CommandResult, Hit, Request, Ttl},
-    frontend::{ApiError, Invalid, Limits, RequestGuard, Reservation, convert},
+    envelope::FillChange,
+    frontend::{
+        ApiError, Invalid, Limits, RequestGuard, Reservation, convert,
+        fills::{Fill, Filled, Filler},
+        request_guard::in_call_span,
+    },
     key::Key,
     store::{Form, Value},
-    telemetry::{Api, Op},
+    telemetry::{Api, Op, traces::Span},
     update::{Change, Condition},
 };
 
@@ -43,16 +48,21 @@ pub(super) async fn read(
     let parts = request.into_parts().0;
     let span = guard.begin_span("GET /v1/keys/{key}", Op::Get, &parts.headers);
     let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
+    let parameters = KeyParameters::parse(&parts.method, &parts.uri);
+    if let Ok(
+        parameters @ KeyParameters {
+            fill: Some(fill), ..
+        },
+    ) = &parameters
+    {
+        return read_or_fill(&guard, &caller, &parts, span, parameters, *fill).await;
+    }
     let mut shape = Shape::String;
     let read = {
         let work = pin!(async {
-            let request = checked(&guard, arrived, &caller, &parts, Command::Get)?;
-            let page = parts
-                .uri
-                .query()
-                .map(|_| KeyParameters::parse(&parts.method, &parts.uri));
-            let page = page.transpose()?.and_then(|parameters| parameters.page);
-            let key = request.key.clone();
+            let parameters = parameters?;
+            let request = checked(&guard, arrived, &caller, &parts, &parameters, Command::Get)?;
+            let (key, page) = (request.key.clone(), parameters.page);
             let read =
                 read_reserved(&guard, Request { trace, ..request }, page, &mut shape).await?;
             guard.note_response(&caller.origin, &caller.access, &key, &read);
@@ -62,6 +72,56 @@ pub(super) async fn read(
     };
     respond(&guard, read, |read| {
         responses::read(read, shape, &parts.headers)
+    })
+}
+
+/// Serves a `GET` that fills its miss.
+async fn read_or_fill(
+    guard: &RequestGuard,
+    caller: &Caller,
+    parts: &Parts,
+    span: Option<Box<Span>>,
+    parameters: &KeyParameters,
+    fill: Fill,
+) -> Response {
+    let (arrived, mut shape) = (guard.clock.monotonic(), Shape::String);
+    let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
+    let filled = {
+        let work = pin!(async {
+            let checked = checked(guard, arrived, caller, parts, parameters, Command::Get);
+            let first = pin!(async {
+                let (request, trace) = (checked.clone()?, trace.clone());
+                Ok(guard
+                    .coordinator
+                    .execute(Request { trace, ..request })
+                    .await
+                    .result?)
+            });
+            let read = guard
+                .execute(Api::Http, Op::Get, arrived, None, first)
+                .await?;
+            let Request { key, options, .. } = checked.clone()?;
+            let mut filled = match guard.is_fresh(&read) {
+                true => Filled::from(read),
+                false => {
+                    let filler = Filler::new(guard, Api::Http, fill, options, trace.clone());
+                    Box::pin(filler.complete(&key, read)).await?
+                }
+            };
+            if let Some(hit) = &mut filled.read.hit {
+                let (body, form);
+                (body, form, shape) = body_of(hit, parameters.page, &guard.limits)?;
+                // Reading the key again would lose a token, so the value is kept while it waits for room.
+                let room = guard.transit.reserve(body.len()).await?;
+                hit.value = Value::of_flat(room.attach_to(body), form);
+            }
+            guard.note_response(&caller.origin, &caller.access, &key, &filled.read);
+            Ok(filled)
+        });
+        in_call_span(Api::Http, Op::Get, span, work).await
+    };
+    respond(guard, filled, |filled| {
+        responses::filled(filled, shape, &parts.headers)
     })
 }
 
@@ -80,26 +140,36 @@ pub(super) async fn store(
     };
     let guard = &*guard;
     let arrived = guard.clock.monotonic();
+    let parameters = KeyParameters::parse(request.method(), request.uri());
+    let condition = parameters
+        .as_ref()
+        .map_or(Ok(Condition::Always), |it| with_token(condition, it));
     let (name, op) = match (request.method(), &condition) {
         (&Method::POST, _) => ("POST /v1/keys/{key}", Op::Update),
-        (_, Condition::Always) => ("PUT /v1/keys/{key}", Op::Set),
+        (_, Ok(Condition::Always)) => ("PUT /v1/keys/{key}", Op::Set),
         (_, _) => ("PUT /v1/keys/{key}", Op::Update),
     };
     let span = guard.begin_span(name, op, headers);
     let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
     let work = pin!(async move {
-        let parameters = KeyParameters::parse(request.method(), request.uri())?;
+        let (parameters, condition) = (parameters?, condition?);
         let ttl = parameters.ttl.map_or(Ok(Ttl::Default), convert::ttl)?;
+        let ttl = convert::update_ttl(ttl, parameters.initial_ttl)?;
         let key = key(guard, request.uri())?;
-        guard.check_key(&caller.access, op, &key)?;
+        guard.check_key(
+            &caller.access,
+            parameters.fill_token.map_or(op, |_| Op::Set),
+            &key,
+        )?;
         let (change, _room) = change(guard, parameters.post_operation, request).await?;
-        let command = match (condition, change) {
+        let mut command = match (condition, change) {
             (Condition::Always, Change::Set(value)) => Command::Set { value, ttl },
             what => Command::Update {
                 what: Box::new(what),
                 ttl,
             },
         };
+        guard.seal(&mut command, parameters.stale_after)?;
         // The request's timeout starts after the upload, because the duration of the upload depends on the client.
         let options = parameters.options(&command, guard, guard.clock.monotonic())?;
         let request = Request {
@@ -125,19 +195,31 @@ pub(super) async fn remove(
 ) -> Response {
     let arrived = guard.clock.monotonic();
     let parts = request.into_parts().0;
-    let command = match conditions::of_write(&parts.headers) {
-        Ok(Condition::Always) => Command::Delete,
-        Ok(condition) => Command::Update {
-            what: Box::new((condition, Change::Delete)),
-            ttl: Ttl::Default,
-        },
+    let condition = match conditions::of_write(&parts.headers) {
+        Ok(condition) => condition,
         Err(unsupported) => return unsupported.into_response(),
     };
-    let op = command.op();
+    let asked = KeyParameters::parse(&parts.method, &parts.uri).and_then(|parameters| {
+        let change = match (parameters.fill_token, parameters.keep_stale) {
+            (Some(token), _) => Change::Fill(FillChange::Release(token)),
+            (None, Some(time)) => Change::Fill(FillChange::Invalidate(time)),
+            (None, None) => Change::Delete,
+        };
+        let command = match (with_token(condition, &parameters)?, change) {
+            (Condition::Always, Change::Delete) => Command::Delete,
+            what => Command::Update {
+                what: Box::new(what),
+                ttl: Ttl::Default,
+            },
+        };
+        Ok((parameters, command))
+    });
+    let op = asked.as_ref().map_or(Op::Delete, |it| it.1.op());
     let span = guard.begin_span("DELETE /v1/keys/{key}", op, &parts.headers);
     let trace = span.as_deref().map(|span| Arc::clone(span.scope()));
     let work = pin!(async {
-        let request = checked(&guard, arrived, &caller, &parts, command)?;
+        let (parameters, command) = asked?;
+        let request = checked(&guard, arrived, &caller, &parts, &parameters, command)?;
         let request = Request { trace, ..request };
         Ok(guard.coordinate(request).await.result?)
     });
@@ -220,11 +302,24 @@ fn checked(
     arrived: Monotonic,
     caller: &Caller,
     parts: &Parts,
-    command: Command,
+    parameters: &KeyParameters,
+    mut command: Command,
 ) -> Result<Request, ApiError> {
-    let parameters = KeyParameters::parse(&parts.method, &parts.uri)?;
     let key = key(guard, &parts.uri)?;
-    guard.check_key(&caller.access, command.op(), &key)?;
+    let permission = match &command {
+        Command::Get if parameters.fill.is_some() => Op::Update,
+        Command::Update { what, .. }
+            if matches!(
+                **what,
+                (Condition::Always | Condition::Token(_), Change::Fill(_))
+            ) =>
+        {
+            Op::Delete
+        }
+        command => command.op(),
+    };
+    guard.check_key(&caller.access, permission, &key)?;
+    guard.seal(&mut command, None)?;
     let request = Request {
         key,
         options: parameters.options(&command, guard, arrived)?,
@@ -233,6 +328,18 @@ fn checked(
     };
     guard.note_request(&caller.origin, &caller.access, &request);
     Ok(request)
+}
+
+/// The condition of a write: that of its headers, or its fill token.
+fn with_token(condition: Condition, parameters: &KeyParameters) -> Result<Condition, Invalid> {
+    match (parameters.fill_token, condition) {
+        (None, condition) => Ok(condition),
+        (Some(token), Condition::Always) => Ok(Condition::Token(token)),
+        (Some(_), _) => Err(Invalid::Parameter {
+            name: "fill_token",
+            reason: "it excludes If-Match and If-None-Match".to_owned(),
+        }),
+    }
 }
 
 /// The change that a request makes, and the memory reservation for its body.
@@ -314,10 +421,10 @@ fn is_text(headers: &HeaderMap) -> bool {
         .is_some_and(|kind| kind.eq_ignore_ascii_case("text/"))
 }
 
-fn respond(
+fn respond<T>(
     guard: &RequestGuard,
-    outcome: Result<CommandResult, ApiError>,
-    answered: impl FnOnce(CommandResult) -> Response,
+    outcome: Result<T, ApiError>,
+    answered: impl FnOnce(T) -> Response,
 ) -> Response {
     let response = match outcome {
         Ok(outcome) => answered(outcome),

@@ -1,4 +1,5 @@
-//! `GET /v1/keys`, which lists keys in pages, and `POST /v1/flush`, which removes all keys of database 0.
+//! `GET /v1/keys` lists keys in pages, and `DELETE /v1/keys` removes those with a prefix. `POST /v1/flush` removes all keys
+//! of database 0.
 
 use std::{sync::Arc, time::Duration};
 
@@ -37,6 +38,40 @@ struct Parameters {
 #[serde(deny_unknown_fields)]
 struct FlushParameters {
     timeout: Option<String>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct DeleteParameters {
+    prefix: String,
+    timeout: Option<String>,
+}
+
+pub(super) async fn delete_prefix(
+    State(guard): State<Arc<RequestGuard>>,
+    ConnectInfo(caller): ConnectInfo<Caller>,
+    uri: Uri,
+    headers: HeaderMap,
+) -> Response {
+    let (prefix, timeout) = match parse_query(&uri) {
+        Ok(DeleteParameters { prefix, timeout }) => {
+            (prefix, read("timeout", timeout, parse_timeout))
+        }
+        Err(invalid) => (String::new(), Err(invalid)),
+    };
+    let context = guard.context(
+        Api::Http,
+        caller.access,
+        "DELETE /v1/keys",
+        Op::Delete,
+        &headers,
+        timeout,
+    );
+    let response = match guard.delete_prefix(context, prefix.into()).await {
+        Ok(deleted) => Json(json!({ "deleted": deleted })).into_response(),
+        Err(error) => responses::refused(&error),
+    };
+    responses::counted(&guard, response)
 }
 
 pub(super) async fn list(

@@ -1,5 +1,6 @@
-//! Parameters of `/v1/keys/{key}`: `ttl`, `consistency`, `degrade` and `timeout`. `POST` also takes `add`, `append` and
-//! `touch`. `GET` also takes `cursor` and `count`.
+//! Parameters of `/v1/keys/{key}`: `ttl`, `consistency`, `degrade` and `timeout`. `POST` also takes `add`, `append`,
+//! `touch` and `initial_ttl`. `GET` also takes `cursor` and `count`. The parameters of fills have the names of their gRPC
+//! fields.
 //!
 //! Unknown parameters and contradictory combinations are rejected, so that a typo does not silently select a default.
 
@@ -13,7 +14,12 @@ use crate::{
     clock::Monotonic,
     config::{parse_boolean, parse_duration, parse_timeout},
     coordinator::{Command, Consistency, Degrade, Detail, RequestOptions},
-    frontend::{ApiError, Invalid, RequestGuard, convert},
+    envelope::Token,
+    frontend::{
+        ApiError, Invalid, RequestGuard, convert,
+        fills::{self, Fill},
+    },
+    telemetry::Op,
 };
 
 /// The parameters of the URL, before parsing.
@@ -29,6 +35,38 @@ struct Parameters {
     touch: Option<String>,
     cursor: Option<u64>,
     count: Option<usize>,
+    initial_ttl: Option<String>,
+    fill: Option<String>,
+    token_ttl: Option<String>,
+    wait: Option<String>,
+    accept_stale: Option<String>,
+    fill_token: Option<u64>,
+    stale_after: Option<String>,
+    keep_stale: Option<String>,
+}
+
+impl Parameters {
+    /// Rejects a parameter of another method.
+    fn check_method(&self, method: &Method) -> Result<(), Invalid> {
+        let (get, put, post, delete) = (Method::GET, Method::PUT, Method::POST, Method::DELETE);
+        let allowed: [(_, _, &[&Method]); _] = [
+            ("ttl", self.ttl.is_some(), &[&put, &post]),
+            ("initial_ttl", self.initial_ttl.is_some(), &[&post]),
+            ("fill", self.fill.is_some(), &[&get]),
+            ("fill_token", self.fill_token.is_some(), &[&put, &delete]),
+            ("stale_after", self.stale_after.is_some(), &[&put]),
+            ("keep_stale", self.keep_stale.is_some(), &[&delete]),
+        ];
+        for (name, is_given, methods) in allowed {
+            if is_given && !methods.contains(&method) {
+                let methods = Vec::from_iter(methods.iter().map(|it| it.as_str())).join(" and ");
+                return Err(invalid_parameters(format!(
+                    "{name} is only allowed for {methods}"
+                )));
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The change that a `POST` makes to the stored value.
@@ -58,6 +96,11 @@ pub(super) struct KeyParameters {
     pub(super) ttl: Option<Duration>,
     /// Set if the client asks for a page of a collection.
     pub(super) page: Option<PageWanted>,
+    pub(super) initial_ttl: Option<Duration>,
+    pub(super) fill: Option<Fill>,
+    pub(super) fill_token: Option<Token>,
+    pub(super) stale_after: Option<Duration>,
+    pub(super) keep_stale: Option<Duration>,
     timeout: Option<Duration>,
     consistency: Consistency,
     degrade: bool,
@@ -65,7 +108,17 @@ pub(super) struct KeyParameters {
 
 impl KeyParameters {
     pub(super) fn parse(method: &Method, uri: &Uri) -> Result<Self, Invalid> {
+        let parameters: Parameters = parse_query(uri)?;
+        parameters.check_method(method)?;
         let Parameters {
+            initial_ttl,
+            fill,
+            token_ttl,
+            wait,
+            accept_stale,
+            fill_token,
+            stale_after,
+            keep_stale,
             ttl,
             consistency,
             degrade,
@@ -75,12 +128,25 @@ impl KeyParameters {
             touch,
             cursor,
             count,
-        } = parse_query(uri)?;
+        } = parameters;
         let add = read("add", add, whole_number)?;
         let append = read("append", append, flag)?.unwrap_or(false);
         let touch = read("touch", touch, flag)?.unwrap_or(false);
-        if ttl.is_some() && method != Method::PUT && method != Method::POST {
-            return Err(invalid_parameters("ttl is only allowed for PUT and POST"));
+        let fills = read("fill", fill, flag)?.unwrap_or(false);
+        if !fills && (token_ttl.is_some() || wait.is_some() || accept_stale.is_some()) {
+            return Err(invalid_parameters(
+                "token_ttl, wait and accept_stale need fill",
+            ));
+        }
+        let fill = Fill::new(
+            duration("token_ttl", token_ttl)?,
+            duration("wait", wait)?,
+            read("accept_stale", accept_stale, flag)?.unwrap_or(false),
+        )?;
+        if fill_token.is_some() && keep_stale.is_some() {
+            return Err(invalid_parameters(
+                "fill_token and keep_stale exclude each other",
+            ));
         }
         let page = (cursor.is_some() || count.is_some()).then(|| PageWanted {
             cursor: cursor.unwrap_or(0),
@@ -98,6 +164,11 @@ impl KeyParameters {
         }
         Ok(Self {
             page,
+            initial_ttl: duration("initial_ttl", initial_ttl)?,
+            fill: fills.then_some(fill),
+            fill_token: fill_token.map(fills::token),
+            stale_after: duration("stale_after", stale_after)?,
+            keep_stale: duration("keep_stale", keep_stale)?,
             post_operation: post_operation(method, add, append, touch)?,
             ttl: read("ttl", ttl, parse_duration)?,
             timeout: read("timeout", timeout, parse_timeout)?,
@@ -125,17 +196,13 @@ impl KeyParameters {
             awaits_outcome: self.timeout.is_none(),
             detail: Detail::ResultOnly,
         };
-        match command {
-            Command::Update { .. } if self.degrade => Err(invalid_parameters(
-                "degrade is not allowed for updates: they always need their quorum",
+        match command.op() == Op::Update || self.fill.is_some() {
+            true if self.degrade => Err(invalid_parameters(
+                "degrade is not allowed for updates and fills: they always need their quorum",
             )
             .into()),
-            Command::Update { .. } => Ok(convert::update_options(options)?),
-            Command::Get
-            | Command::Evaluate(_)
-            | Command::Exists
-            | Command::Set { .. }
-            | Command::Delete => Ok(options),
+            true => Ok(convert::update_options(options)?),
+            false => Ok(options),
         }
     }
 }
@@ -189,6 +256,16 @@ pub(super) fn read<T>(
         .map_err(|reason| Invalid::Parameter { name, reason })
 }
 
+/// Parses a duration that has the limits of a time to live.
+fn duration(name: &'static str, text: Option<String>) -> Result<Option<Duration>, Invalid> {
+    let duration = read(name, text, parse_duration)?;
+    duration
+        .map(convert::ttl)
+        .transpose()
+        .map_err(|it| it.of_field(name))?;
+    Ok(duration)
+}
+
 fn whole_number(text: &str) -> Result<i64, String> {
     let number = text.trim().parse();
     number.map_err(|_no_number| format!("`{text}`; expected a signed 64-bit integer"))
@@ -230,6 +307,11 @@ mod tests {
         let all = parse_put("ttl=1m30s&consistency=ALL&degrade=Yes&timeout=250ms").expect("legal");
         let expected = KeyParameters {
             page: None,
+            initial_ttl: None,
+            fill: None,
+            fill_token: None,
+            stale_after: None,
+            keep_stale: None,
             post_operation: None,
             ttl: Some(Duration::from_secs(90)),
             timeout: Some(Duration::from_millis(250)),

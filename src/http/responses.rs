@@ -14,7 +14,7 @@ use super::conditions;
 use crate::{
     collections::flatten,
     coordinator::CommandResult,
-    frontend::{ApiError, RequestGuard, http_status},
+    frontend::{ApiError, RequestGuard, fills::Filled, http_status},
     store::Form,
     telemetry::{Api, Op, labels::Label as _},
     update::UnchangedReason,
@@ -28,6 +28,8 @@ const STORED: HeaderName = HeaderName::from_static("x-shardcache-stored");
 const ELEMENTS: HeaderName = HeaderName::from_static("x-shardcache-elements");
 const CURSOR: HeaderName = HeaderName::from_static("x-shardcache-cursor");
 const FOUND: HeaderName = HeaderName::from_static("x-shardcache-found");
+const FILL_TOKEN: HeaderName = HeaderName::from_static("x-shardcache-fill-token");
+const STALE: HeaderName = HeaderName::from_static("x-shardcache-stale");
 
 /// What the body of a read contains.
 #[derive(Clone, Copy, Debug)]
@@ -86,6 +88,15 @@ pub(super) fn read(read: CommandResult, shape: Shape, headers: &HeaderMap) -> Re
     if let Some(left) = hit.expires_in {
         headers.insert(TTL_SECONDS, whole_seconds(left).into());
     }
+    response
+}
+
+/// Response to a read that fills its miss.
+pub(super) fn filled(filled: Filled, shape: Shape, headers: &HeaderMap) -> Response {
+    let mut response = read(filled.read, shape, headers);
+    let headers = response.headers_mut();
+    headers.insert(STALE, boolean(filled.is_stale));
+    headers.extend(filled.token.map(|it| (FILL_TOKEN, it.get().into())));
     response
 }
 

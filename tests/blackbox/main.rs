@@ -28,6 +28,7 @@ mod deletes;
 mod drain;
 mod eviction;
 mod explain;
+mod fills;
 mod foreign;
 mod freeze;
 mod http;

@@ -4,6 +4,7 @@ mod blocking;
 mod cluster_clients;
 mod counts;
 mod discovery;
+mod envelopes;
 mod events;
 mod full_caches;
 mod large_replies;
@@ -61,6 +62,22 @@ impl Connection {
             assert!(matches!(read, Ok(Ok(1..))), "no reply to {command}");
         }
         String::from_utf8_lossy(&line).trim_end().to_owned()
+    }
+
+    /// Sends commands, which are separated by semicolons, and returns their encoded replies.
+    pub(crate) async fn replies(&mut self, commands: &str) -> String {
+        const END: &str = "$14\r\nend-of-replies\r\n";
+        let sent = format!(
+            "{}\r\nECHO end-of-replies\r\n",
+            commands.replace("; ", "\r\n")
+        );
+        self.0.write_all(sent.as_bytes()).await.expect("it is sent");
+        let mut replies = Vec::new();
+        while !replies.ends_with(END.as_bytes()) {
+            let read = tokio::time::timeout(PATIENCE, self.0.read_buf(&mut replies)).await;
+            assert!(matches!(read, Ok(Ok(1..))), "no reply to {commands}");
+        }
+        String::from_utf8_lossy(&replies[..replies.len() - END.len()]).into_owned()
     }
 
     /// Reads one line of a reply, and returns it without its end.

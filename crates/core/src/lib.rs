@@ -9,6 +9,7 @@
 )]
 
 pub mod collections;
+pub mod envelope;
 pub mod event;
 pub mod intent;
 pub mod key;

@@ -461,18 +461,31 @@ impl ReadReply {
 pub enum RecordReply {
     Whole(Record),
     Version(Version),
+    /// The version of a hidden envelope.
+    Hidden(Version),
     /// The version, and the encoded reply of the command in the field `function` of `Kind::Read`. For a transaction, the
     /// encoded [outline](crate::intent::Outline) of an intent or a large value.
     Evaluated(Version, Bytes),
 }
 
 impl RecordReply {
+    /// The reply that omits the value of a record.
+    #[inline]
+    pub fn version_of(record: &Record) -> Self {
+        match record.is_hidden() {
+            true => Self::Hidden(record.version),
+            false => Self::Version(record.version),
+        }
+    }
+
     /// The version of the record.
     #[must_use]
     pub const fn version(&self) -> Version {
         match self {
             Self::Whole(record) => record.version,
-            Self::Version(version) | Self::Evaluated(version, _) => *version,
+            Self::Version(version) | Self::Hidden(version) | Self::Evaluated(version, _) => {
+                *version
+            }
         }
     }
 }

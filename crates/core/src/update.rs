@@ -10,10 +10,11 @@ use thiserror::Error;
 
 use crate::{
     collections,
+    envelope::{Envelope, FillChange, NotAllowed, Token},
     store::{Body, Form, Record, Value},
     tree::Tree,
     value::Class,
-    version::Version,
+    version::{Stamp, Version},
 };
 
 /// A change with a condition.
@@ -34,6 +35,8 @@ pub enum Condition {
     Version(Version),
     /// The value has these bytes.
     Value(Bytes),
+    /// The key has not been written since this fill token was granted.
+    Token(Token),
 }
 
 /// A change of a value.
@@ -52,6 +55,8 @@ pub enum Change {
     /// Stores the existing value again. This *settles* the key: it completes an update that a failed coordinator left
     /// unfinished.
     Keep,
+    /// Changes the key's envelope, and chooses its expiry. The outcome of a grant has the token as its number.
+    Fill(FillChange),
     /// Computes the new value and a reply. The function also chooses the expiry, so `Update::expiry` is not used.
     /// Callers combine it with `Condition::Always`.
     Function(Arc<dyn Function>),
@@ -202,7 +207,8 @@ pub struct UpdateOutcome {
     pub unmet: Option<UnchangedReason>,
     /// Whether the key had a value before.
     pub found: bool,
-    /// The previous value. Set after `Set`, `Delete` and `Keep`, and if `unmet` is set.
+    /// The previous value as it was stored, so it can be an envelope. Set after `Set`, `Delete` and `Keep`, and if `unmet` is
+    /// set. The updates of a fill omit it.
     pub before: Option<Value>,
     /// The new number after an addition, or the new length after an append.
     pub number: Option<i64>,
@@ -357,14 +363,14 @@ pub fn apply_admitted(
                 changed = outcomes.len();
                 outcomes.push(UpdateOutcome {
                     unmet: None,
-                    found: current.is_some(),
+                    found: is_visible(current.as_ref()),
                     before: value_of(current.as_ref())
                         .filter(|_| update.returns_previous())
                         .cloned(),
                     number,
                     reply,
                     version: now,
-                    expires_at: record.expires_at,
+                    expires_at: record.expires_at.filter(|_| !record.is_hidden()),
                     stored: 0,
                     staged: None,
                 });
@@ -373,8 +379,9 @@ pub fn apply_admitted(
             Ok(Applied { reply, .. }) => {
                 outcomes.push(UpdateOutcome::unchanged(reply, current.as_ref(), now));
             }
-            Err(unmet) => outcomes.push(UpdateOutcome::not_applied(unmet, current.as_ref(), now)),
+            Err(unmet) => outcomes.push(update.not_applied(unmet, current.as_ref(), now)),
         }
+        current.take_if(|it| update.removes_envelope(it));
     }
     // The record is stored with the last version. The last update that changed the record, and all updates after it,
     // must therefore report that version.
@@ -394,7 +401,7 @@ pub fn apply_admitted(
 /// The state of a key before an update.
 #[derive(Clone, Copy, Debug)]
 pub struct State<'a> {
-    /// The current record. `None` if the key has no value or it has expired.
+    /// The current record, which can be an envelope. `None` if the key has no value or it has expired.
     pub current: Option<&'a Record>,
     /// The newest version that the owners know. It can belong to a deleted or expired value.
     pub newest: Option<Version>,
@@ -406,7 +413,7 @@ pub struct State<'a> {
 }
 
 impl<'a> State<'a> {
-    /// The input of a function.
+    /// The input of a function. The record must not be an envelope.
     #[must_use]
     pub fn input(self) -> Input<'a> {
         Input {
@@ -431,6 +438,16 @@ pub struct Applied {
     pub reply: Option<Bytes>,
 }
 
+impl Applied {
+    const fn of(record: Record, number: Option<i64>) -> Self {
+        Self {
+            record: Some(record),
+            number,
+            reply: None,
+        }
+    }
+}
+
 impl UpdateOutcome {
     /// The outcome of an update that changed nothing because of `unmet`.
     #[must_use]
@@ -446,12 +463,14 @@ impl UpdateOutcome {
     fn unchanged(reply: Option<Bytes>, current: Option<&Record>, version: Version) -> Self {
         Self {
             unmet: None,
-            found: current.is_some(),
+            found: is_visible(current),
             before: None,
             number: None,
             reply,
             version,
-            expires_at: current.and_then(|current| current.expires_at),
+            expires_at: current
+                .filter(|it| !it.is_hidden())
+                .and_then(|it| it.expires_at),
             stored: 0,
             staged: None,
         }
@@ -466,10 +485,35 @@ impl Update {
         expiry: Expiry::Keep(None),
     };
 
-    /// Whether the condition is met by the current record. Callers pass `None` for expired values.
-    fn is_met_by(&self, current: Option<&Record>) -> bool {
+    /// Whether the update belongs to a fill, and so works on the envelope of its key.
+    #[must_use]
+    pub const fn is_fill(&self) -> bool {
+        matches!(self.condition, Condition::Token(_)) || matches!(self.change, Change::Fill(_))
+    }
+
+    /// Whether the update replaces this record by a tombstone even if it changes nothing else. A client that writes a key
+    /// without a value may have changed the source of that value, so its tokens must end.
+    fn removes_envelope(&self, stored: &Record) -> bool {
+        stored.is_hidden() && !self.is_fill() && !matches!(self.change, Change::Keep)
+    }
+
+    fn not_applied(
+        &self,
+        unmet: UnchangedReason,
+        current: Option<&Record>,
+        version: Version,
+    ) -> UpdateOutcome {
+        let mut outcome = UpdateOutcome::not_applied(unmet, current, version);
+        outcome.before.take_if(|_| self.is_fill());
+        outcome
+    }
+
+    /// Whether the condition is met by the current record. Callers pass `None` for expired values. `stored` is the same
+    /// record with its envelope.
+    fn is_met_by(&self, current: Option<&Record>, stored: Option<&Record>) -> bool {
         let is_met = match &self.condition {
             Condition::Always => true,
+            Condition::Token(token) => envelope_of(stored).is_some_and(|it| it.accepts(*token)),
             Condition::Absent => current.is_none(),
             Condition::Present => current.is_some(),
             Condition::Version(version) => {
@@ -488,17 +532,17 @@ impl Update {
     /// # Errors
     /// [`UnchangedReason`] if the condition is not met, or the value does not allow the change.
     pub fn apply(&self, state: State<'_>, version: Version) -> Result<Applied, UnchangedReason> {
-        let State {
-            current, limits, ..
-        } = state;
-        if !self.is_met_by(current) {
+        let (stored, limits) = (state.current, state.limits);
+        let opened = stored.and_then(Record::opened);
+        let current = opened.as_deref();
+        if !self.is_met_by(current, stored) {
             return Err(UnchangedReason::Condition);
         }
         let value = value_of(current);
         let (value, number) = match &self.change {
             Change::Set(new) => {
                 let class = match self.condition {
-                    Condition::Always => Class::Ordinary,
+                    Condition::Always | Condition::Token(_) => Class::Ordinary,
                     Condition::Absent => Class::Lock,
                     Condition::Present | Condition::Version(_) | Condition::Value(_) => {
                         value.map(Value::class).unwrap_or_default().renewed()
@@ -518,9 +562,17 @@ impl Update {
                 let value = value.with_class(Class::Protected);
                 (Some(value), i64::try_from(length).ok())
             }
-            Change::Touch | Change::Keep => (value.cloned(), None),
+            Change::Touch => match envelope_of(stored) {
+                None => (value.cloned(), None),
+                Some(envelope) => (Some(envelope.without_tokens().seal()), None),
+            },
+            Change::Keep => {
+                let content = stored.cloned().and_then(Record::into_content);
+                return Ok(Applied::of(Record::of_content(version, content), None));
+            }
+            Change::Fill(change) => return fill(*change, state, version),
             Change::Function(function) => {
-                let (record, reply) = call(&**function, state, version);
+                let (record, reply) = call(&**function, State { current, ..state }, version);
                 return Ok(Applied {
                     record,
                     number: None,
@@ -538,11 +590,7 @@ impl Update {
                 body: Body::Value(value),
             },
         };
-        Ok(Applied {
-            record: Some(record),
-            number,
-            reply: None,
-        })
+        Ok(Applied::of(record, number))
     }
 
     /// Returns the outcome if the update would change nothing, or `None` if it would change the record.
@@ -552,14 +600,21 @@ impl Update {
         state: State<'_>,
         version: Version,
     ) -> Option<UpdateOutcome> {
-        let current = state.current;
+        let stored = state.current;
+        let opened = stored.and_then(Record::opened);
+        let current = opened.as_deref();
         let value = value_of(current);
         let unmet = match &self.change {
-            _ if !self.is_met_by(current) => Some(UnchangedReason::Condition),
+            _ if stored.is_some_and(|it| self.removes_envelope(it)) => None,
+            _ if !self.is_met_by(current, stored) => Some(UnchangedReason::Condition),
+            Change::Fill(change) => {
+                let now = Version::new(Stamp::new(state.now_millis, 0), 0);
+                fill(*change, state, now).err()
+            }
             Change::Add(number) => sum(value, *number).err(),
             Change::Append(more) => joined_length(value, more, state.limits.bytes_max).err(),
             Change::Function(function) => {
-                let (record, reply) = call(&**function, state, version);
+                let (record, reply) = call(&**function, State { current, ..state }, version);
                 return record
                     .is_none()
                     .then(|| UpdateOutcome::unchanged(Some(reply), current, version));
@@ -567,7 +622,7 @@ impl Update {
             Change::Encoded(_) => Some(UnchangedReason::Condition),
             Change::Set(_) | Change::Delete | Change::Remove | Change::Touch | Change::Keep => None,
         };
-        unmet.map(|unmet| UpdateOutcome::not_applied(unmet, current, version))
+        unmet.map(|unmet| self.not_applied(unmet, stored, version))
     }
 
     /// Whether the change is a function.
@@ -579,8 +634,9 @@ impl Update {
     /// Whether the outcome includes the previous value, because the client may need it.
     const fn returns_previous(&self) -> bool {
         match self.change {
-            Change::Set(_) | Change::Delete | Change::Keep => true,
+            Change::Set(_) | Change::Delete | Change::Keep => !self.is_fill(),
             Change::Remove
+            | Change::Fill(_)
             | Change::Add(_)
             | Change::Append(_)
             | Change::Touch
@@ -604,13 +660,22 @@ impl Update {
     pub fn payload_bytes(&self) -> usize {
         let condition = match &self.condition {
             Condition::Value(bytes) => bytes.len(),
-            Condition::Always | Condition::Absent | Condition::Present | Condition::Version(_) => 0,
+            Condition::Always
+            | Condition::Absent
+            | Condition::Present
+            | Condition::Version(_)
+            | Condition::Token(_) => 0,
         };
         let change = match &self.change {
             Change::Set(value) | Change::Append(value) => value.size(),
             Change::Function(function) => function.payload_bytes(),
             Change::Encoded(function) => function.len(),
-            Change::Delete | Change::Remove | Change::Add(_) | Change::Touch | Change::Keep => 0,
+            Change::Delete
+            | Change::Remove
+            | Change::Add(_)
+            | Change::Touch
+            | Change::Keep
+            | Change::Fill(_) => 0,
         };
         condition + change
     }
@@ -621,6 +686,26 @@ impl Update {
 fn call(function: &dyn Function, state: State<'_>, version: Version) -> (Option<Record>, Bytes) {
     let effect = function.apply(&state.input());
     (effect.new.map(|new| new.into_record(version)), effect.reply)
+}
+
+fn fill(
+    change: FillChange,
+    state: State<'_>,
+    version: Version,
+) -> Result<Applied, UnchangedReason> {
+    let stored = (state.current).and_then(|it| Some((it.value()?, it.expires_at)));
+    let content = change.apply(stored, version, state.limits.bytes_max);
+    let content = content.map_err(|NotAllowed| UnchangedReason::Condition)?;
+    let token = matches!(change, FillChange::Grant(_)).then(|| version.stamp.raw().cast_signed());
+    Ok(Applied::of(Record::of_content(version, content), token))
+}
+
+fn envelope_of(stored: Option<&Record>) -> Option<Envelope> {
+    Envelope::of(value_of(stored)?)
+}
+
+fn is_visible(stored: Option<&Record>) -> bool {
+    stored.is_some_and(|it| !it.is_hidden())
 }
 
 const fn tombstone(version: Version) -> Record {
@@ -754,8 +839,12 @@ mod tests {
             (Condition::Value(Bytes::from_static(b"")), false, false),
         ] {
             let update = update(condition, Change::Delete);
-            assert_eq!(update.is_met_by(Some(&current)), with_value, "{update:?}");
-            assert_eq!(update.is_met_by(None), without, "{update:?}");
+            assert_eq!(
+                update.is_met_by(Some(&current), None),
+                with_value,
+                "{update:?}"
+            );
+            assert_eq!(update.is_met_by(None, None), without, "{update:?}");
             let refused = |current| update.apply(state(current), version(20)).err();
             assert_eq!(
                 refused(None),

@@ -41,6 +41,8 @@ pub struct Keyspace {
     coordinator: Arc<Coordinator>,
     /// The slots that scans and counts cover. `None` for all.
     within: Option<Arc<SlotSet>>,
+    /// Whether scans return each key that an owner lists, even if it has no value.
+    is_for_deletion: bool,
 }
 
 /// The databases that a flush removes.
@@ -88,6 +90,7 @@ impl Keyspace {
             context,
             coordinator,
             within: None,
+            is_for_deletion: false,
         }
     }
 
@@ -96,6 +99,16 @@ impl Keyspace {
     pub fn within(&self, slots: Arc<SlotSet>) -> Self {
         Self {
             within: Some(slots),
+            ..self.clone()
+        }
+    }
+
+    /// A copy whose scans also return keys that may have no value, such as those with fill tokens. Deleting a group of keys
+    /// must end these tokens.
+    #[must_use]
+    pub fn for_deletion(&self) -> Self {
+        Self {
+            is_for_deletion: true,
             ..self.clone()
         }
     }

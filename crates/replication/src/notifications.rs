@@ -5,13 +5,14 @@
 //!
 //! - `topics`: the subscriptions of a node. No I/O. `publishing`: messages and counts across the cluster.
 //! - `keys`, `prefixes`: the keys and prefixes that this node watches for its clients. No I/O. `watching`: registers
-//!   them at the owners. `reporting`: the owner's side.
+//!   them at the owners. `reporting`: the owner's side. `alarm`: the watch of a request that waits.
 //! - `events`: keyspace notifications. `expiries`: which owners report an expiry. `barriers`, `barrier_state`, `held`: their order.
 //! - `peer`: the queue of notices for one peer. `sessions`: sends and receives notices, and handles their loss.
 //! - `gaps`, `publisher`: which messages a peer or this node may have missed. No I/O. `losses`: closes their subscribers.
 //! - `rewrites`: asks peers whether a new version of a key is a change.
 //! - `state`: everything behind the lock. `wire`: encoding.
 
+mod alarm;
 mod barrier_state;
 mod barriers;
 mod events;
@@ -33,13 +34,14 @@ mod watching;
 mod wire;
 
 use std::{
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicI64},
     time::Duration,
 };
 
 use shard_cache_proto::peer::notice::EventSetting;
 
 pub use self::{
+    alarm::Alarm,
     barriers::OpenWrite,
     events::EndedValue,
     keys::{Change, Listener},
@@ -79,6 +81,8 @@ pub struct Notifications {
     /// Changes only while `state` is locked.
     watchers: Watchers,
     events: Events,
+    /// The id of the latest alarm. These ids are negative, and thus differ from those of tracking clients.
+    last_alarm: AtomicI64,
     weak_self: Weak<Self>,
 }
 
@@ -97,6 +101,7 @@ impl Notifications {
                 settings,
                 watchers: Watchers::default(),
                 events: Events::default(),
+                last_alarm: AtomicI64::new(0),
                 weak_self: weak_self.clone(),
             }
         });

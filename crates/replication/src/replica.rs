@@ -21,6 +21,7 @@ use bytes::Bytes;
 use self::{chains::Chains, write_pause::WritePause};
 use crate::{
     clock::Now,
+    envelope::is_envelope,
     intent::Outline,
     intent::{Intent, Outcome},
     key::{Database, Key, Slot},
@@ -521,12 +522,13 @@ impl Replica {
     ) -> ReadReply {
         if let Lookup::Hit(record) = &found
             && !projection.includes(record)
+            && let Some(opened) = record.opened()
             && let Some(function) = (self.decode_function)(function)
             // Computing a long reply would hold up the link.
             && (self.staging.large_tree(record)).is_none_or(|it| function.listed_bytes(it) <= TREE_REPLY_BYTES_MAX)
         {
             let state = State {
-                current: Some(record),
+                current: Some(&opened),
                 newest: Some(record.version),
                 mark_millis: 0,
                 now_millis,
@@ -548,8 +550,8 @@ impl Replica {
     /// Executes an atomic update directly in the store: computes the key's new value from the current one, and stores
     /// it.
     ///
-    /// Returns `false` and changes nothing if another request changes the key at the same time, if the key is leased or
-    /// in doubt, or if the store rejects the new record. The caller must then run the update's normal prepare and
+    /// Returns `false` and changes nothing if another request changes the key at the same time, if the key is leased, is in
+    /// doubt or has an envelope, or if the store rejects the new record. The caller must then run the update's normal prepare and
     /// accept rounds.
     ///
     /// Call this only if this node is both the coordinator and the only owner of the key. The caller must block changes
@@ -563,6 +565,7 @@ impl Replica {
         } = update;
         let now_millis = version.stamp.millis();
         let (current, newest, mark) = match self.store.read(key, now_millis) {
+            Lookup::Hit(record) if record.value().is_some_and(is_envelope) => return false,
             Lookup::Hit(record) => {
                 let newest = record.version;
                 (Some(record), Some(newest), None)
@@ -875,7 +878,7 @@ fn read_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
             let held = if projection.includes(&record) {
                 RecordReply::Whole(record)
             } else {
-                RecordReply::Version(record.version)
+                RecordReply::version_of(&record)
             };
             ReadReply::Holds { held, vote }
         }
@@ -893,7 +896,7 @@ fn read_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
 fn transaction_reply(found: Lookup, projection: Projection, vote: Vote) -> ReadReply {
     if let Lookup::Hit(record) = &found
         && !projection.includes(record)
-        && let Some(value) = record.value()
+        && let Some(value) = record.value().filter(|_| !record.is_hidden())
         && (value.is_intent() || projection != Projection::Version)
     {
         let held = RecordReply::Evaluated(

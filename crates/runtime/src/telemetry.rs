@@ -22,9 +22,9 @@ pub mod traces;
 
 pub use exposition::Format;
 pub use labels::{
-    AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, HedgeOutcome,
-    HintDropReason, Lookup, Op, OperationOutcome, PeerRefusal, RemovalReason, RepairMode,
-    ReplicaOp, ReplicaOutcome, RetryReason, ShedReason, WalSource,
+    AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, FillOutcome,
+    HedgeOutcome, HintDropReason, Lookup, Op, OperationOutcome, PeerRefusal, RemovalReason,
+    RepairMode, ReplicaOp, ReplicaOutcome, RetryReason, ShedReason, WalSource,
 };
 pub use latencies::{Exemplar, LATENCY_BUCKETS, Latencies};
 pub use log_limiter::LogLimiter;

@@ -34,6 +34,13 @@ pub struct SetRequest {
     /// Include details of the execution in the response.
     #[prost(bool, tag = "7")]
     pub explain: bool,
+    /// Store the value only if the key has not been written, deleted or flushed since a Get returned this token. With 0, the
+    /// value is never stored.
+    #[prost(uint64, optional, tag = "8")]
+    pub fill_token: ::core::option::Option<u64>,
+    /// After this time, a Get with `fill` has the value loaded again. Other reads return it until it expires.
+    #[prost(message, optional, tag = "9")]
+    pub stale_after: ::core::option::Option<Ttl>,
     /// Exactly one is required. An empty value is valid. At most server.cache.max_value_size (1 MiB).
     #[prost(oneof = "set_request::Data", tags = "2, 4")]
     pub data: ::core::option::Option<set_request::Data>,
@@ -60,6 +67,9 @@ pub struct SetResponse {
     pub degraded: bool,
     #[prost(message, optional, boxed, tag = "4")]
     pub explain: ::core::option::Option<::prost::alloc::boxed::Box<Explain>>,
+    /// Whether the value was stored. Present only if the request has a fill_token.
+    #[prost(bool, optional, tag = "5")]
+    pub applied: ::core::option::Option<bool>,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct GetRequest {
@@ -72,6 +82,25 @@ pub struct GetRequest {
     /// Include details of the execution in the response.
     #[prost(bool, tag = "4")]
     pub explain: bool,
+    /// If the key has no fresh value, get the token to fill it, or wait for the caller that has the token.
+    #[prost(message, optional, tag = "5")]
+    pub fill: ::core::option::Option<Fill>,
+}
+/// How a read fills its misses. One caller in the cluster gets a fill token for a key. It loads the value, and stores it
+/// with that token. Requires QUORUM or ALL, and the permission to write the key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Fill {
+    /// If the holder of the token has neither stored a value nor given up after this time, another caller gets a token.
+    /// Absent: 5 s. At most 10 minutes.
+    #[prost(message, optional, tag = "1")]
+    pub token_ttl: ::core::option::Option<Ttl>,
+    /// The longest wait for another caller's value. The response then has neither a value nor a token. Absent: until shortly
+    /// before the deadline, or server.limits.max_request_timeout (30 s). Zero: no wait.
+    #[prost(message, optional, tag = "2")]
+    pub wait: ::core::option::Option<Ttl>,
+    /// Return a stale value instead of waiting, if the key has one.
+    #[prost(bool, tag = "3")]
+    pub accept_stale: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetResponse {
@@ -87,6 +116,12 @@ pub struct GetResponse {
     pub degraded: bool,
     #[prost(message, optional, boxed, tag = "7")]
     pub explain: ::core::option::Option<::prost::alloc::boxed::Box<Explain>>,
+    /// If not 0, load the value, and pass this token to Set. To give up, pass it to Delete.
+    #[prost(uint64, tag = "8")]
+    pub fill_token: u64,
+    /// Whether the value is past its stale_after, or was deleted with keep_stale. Only with accept_stale.
+    #[prost(bool, tag = "9")]
+    pub stale: bool,
     /// The field that the writer used.
     #[prost(oneof = "get_response::Data", tags = "2, 3")]
     pub data: ::core::option::Option<get_response::Data>,
@@ -113,6 +148,20 @@ pub struct DeleteRequest {
     /// Include details of the execution in the response.
     #[prost(bool, tag = "4")]
     pub explain: bool,
+    #[prost(oneof = "delete_request::Mode", tags = "5, 6")]
+    pub mode: ::core::option::Option<delete_request::Mode>,
+}
+/// Nested message and enum types in `DeleteRequest`.
+pub mod delete_request {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Mode {
+        /// Keep the value this long for reads with accept_stale, until a caller fills the key. All other reads miss.
+        #[prost(message, tag = "5")]
+        KeepStale(super::Ttl),
+        /// Delete no value, but give up this token, so that a waiting caller gets the next one.
+        #[prost(uint64, tag = "6")]
+        FillToken(u64),
+    }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteResponse {
@@ -167,6 +216,9 @@ pub struct UpdateRequest {
     /// Include details of the execution in the response.
     #[prost(bool, tag = "16")]
     pub explain: bool,
+    /// Instead of ttl: the time to live if the update creates the value. An existing value keeps its expiry.
+    #[prost(message, optional, tag = "17")]
+    pub initial_ttl: ::core::option::Option<Ttl>,
     /// Apply the change only if this condition is met. If absent, always apply it.
     #[prost(oneof = "update_request::Condition", tags = "2, 3, 4, 5, 6")]
     pub condition: ::core::option::Option<update_request::Condition>,
@@ -273,6 +325,10 @@ pub struct GetManyRequest {
     pub consistency: i32,
     #[prost(bool, tag = "3")]
     pub degrade: bool,
+    /// As in GetRequest. A call that gets a token waits for no other key. Fill your keys, and then request those that have
+    /// neither a value nor a token again.
+    #[prost(message, optional, tag = "4")]
+    pub fill: ::core::option::Option<Fill>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct GetManyResponse {
@@ -311,6 +367,10 @@ pub struct SetItem {
     pub key: ::prost::alloc::string::String,
     #[prost(message, optional, tag = "3")]
     pub ttl: ::core::option::Option<Ttl>,
+    #[prost(uint64, optional, tag = "8")]
+    pub fill_token: ::core::option::Option<u64>,
+    #[prost(message, optional, tag = "9")]
+    pub stale_after: ::core::option::Option<Ttl>,
     #[prost(oneof = "set_item::Data", tags = "2, 4")]
     pub data: ::core::option::Option<set_item::Data>,
 }
@@ -353,6 +413,9 @@ pub struct DeleteManyRequest {
     pub consistency: i32,
     #[prost(bool, tag = "3")]
     pub degrade: bool,
+    /// As in DeleteRequest.
+    #[prost(message, optional, tag = "4")]
+    pub keep_stale: ::core::option::Option<Ttl>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct DeleteManyResponse {
@@ -427,6 +490,18 @@ pub struct ScanResponse {
     /// The number of keys that were omitted because they are not valid UTF-8. Such keys can be created over RESP.
     #[prost(uint32, tag = "3")]
     pub binary_keys: u32,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePrefixRequest {
+    /// 1 byte to server.cache.max_key_size (1 KiB). To remove all keys, use Flush.
+    #[prost(string, tag = "1")]
+    pub prefix: ::prost::alloc::string::String,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct DeletePrefixResponse {
+    /// The number of keys that had a value.
+    #[prost(uint64, optional, tag = "1")]
+    pub deleted: ::core::option::Option<u64>,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FlushRequest {}
@@ -941,6 +1016,32 @@ pub mod cache_service_client {
             req.extensions_mut().insert(GrpcMethod::new("cache.CacheService", "Scan"));
             self.inner.unary(req, path, codec).await
         }
+        /// Removes the keys with a prefix, and ends their fill tokens. Keys that are written meanwhile may remain. After an error,
+        /// repeat the call.
+        pub async fn delete_prefix(
+            &mut self,
+            request: impl tonic::IntoRequest<super::DeletePrefixRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeletePrefixResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/cache.CacheService/DeletePrefix",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(GrpcMethod::new("cache.CacheService", "DeletePrefix"));
+            self.inner.unary(req, path, codec).await
+        }
         /// Removes all keys of database 0. Values that were acknowledged before the flush are never read again. Later writes are
         /// kept.
         pub async fn flush(
@@ -1078,6 +1179,17 @@ pub mod cache_service_server {
             &self,
             request: tonic::Request<super::ScanRequest>,
         ) -> std::result::Result<tonic::Response<super::ScanResponse>, tonic::Status> {
+            Err(tonic::Status::unimplemented("Not yet implemented"))
+        }
+        /// Removes the keys with a prefix, and ends their fill tokens. Keys that are written meanwhile may remain. After an error,
+        /// repeat the call.
+        async fn delete_prefix(
+            &self,
+            request: tonic::Request<super::DeletePrefixRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::DeletePrefixResponse>,
+            tonic::Status,
+        > {
             Err(tonic::Status::unimplemented("Not yet implemented"))
         }
         /// Removes all keys of database 0. Values that were acknowledged before the flush are never read again. Later writes are
@@ -1601,6 +1713,51 @@ pub mod cache_service_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = ScanSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/cache.CacheService/DeletePrefix" => {
+                    #[allow(non_camel_case_types)]
+                    struct DeletePrefixSvc<T: CacheService>(pub Arc<T>);
+                    impl<
+                        T: CacheService,
+                    > tonic::server::UnaryService<super::DeletePrefixRequest>
+                    for DeletePrefixSvc<T> {
+                        type Response = super::DeletePrefixResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<super::DeletePrefixRequest>,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as CacheService>::delete_prefix(&inner, request).await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = DeletePrefixSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

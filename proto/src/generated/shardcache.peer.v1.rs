@@ -654,9 +654,9 @@ pub struct Update {
     /// The update continues the plain write with this version.
     #[prost(message, optional, tag = "17")]
     pub continues: ::core::option::Option<Ballot>,
-    #[prost(oneof = "update::Condition", tags = "3, 4, 5, 6")]
+    #[prost(oneof = "update::Condition", tags = "3, 4, 5, 6, 18")]
     pub condition: ::core::option::Option<update::Condition>,
-    #[prost(oneof = "update::Change", tags = "7, 8, 9, 10, 11, 12, 15")]
+    #[prost(oneof = "update::Change", tags = "7, 8, 9, 10, 11, 12, 15, 19, 20, 21")]
     pub change: ::core::option::Option<update::Change>,
 }
 /// Nested message and enum types in `Update`.
@@ -671,6 +671,9 @@ pub mod update {
         Version(super::Ballot),
         #[prost(bytes, tag = "6")]
         Value(::prost::bytes::Bytes),
+        /// The key's envelope accepts this fill token.
+        #[prost(fixed64, tag = "18")]
+        Token(u64),
     }
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
     pub enum Change {
@@ -690,6 +693,13 @@ pub mod update {
         /// An encoded Function. It computes the new value and a reply.
         #[prost(bytes, tag = "15")]
         Function(::prost::bytes::Bytes),
+        /// Changes of the key's envelope, as in crates/core/src/envelope.rs. Like `token`, they need version 21 of the protocol.
+        #[prost(uint64, tag = "19")]
+        GrantMillis(u64),
+        #[prost(fixed64, tag = "20")]
+        ReleaseToken(u64),
+        #[prost(uint64, tag = "21")]
+        InvalidateMillis(u64),
     }
 }
 /// The results of updates, in their order.
@@ -974,6 +984,8 @@ pub mod record {
         Unsure = 5,
         /// The value is a tree in the encoding of crates/core/src/tree.rs.
         Tree = 6,
+        /// Like VERSION_ONLY, for a hidden envelope.
+        Hidden = 7,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -989,6 +1001,7 @@ pub mod record {
                 Self::Ghost => "GHOST",
                 Self::Unsure => "UNSURE",
                 Self::Tree => "TREE",
+                Self::Hidden => "HIDDEN",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -1001,6 +1014,7 @@ pub mod record {
                 "GHOST" => Some(Self::Ghost),
                 "UNSURE" => Some(Self::Unsure),
                 "TREE" => Some(Self::Tree),
+                "HIDDEN" => Some(Self::Hidden),
                 _ => None,
             }
         }
@@ -1821,7 +1835,7 @@ pub struct SurveyResponse {
     /// For a seal: the timestamp of each slot's cutoff, or 0.
     #[prost(fixed64, repeated, tag = "10")]
     pub cutoffs: ::prost::alloc::vec::Vec<u64>,
-    /// Those of `keys` that have an intent.
+    /// Those of `keys` that have an intent or a hidden envelope.
     #[prost(bytes = "bytes", repeated, tag = "11")]
     pub keys_with_intents: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     /// For a request without a subject.

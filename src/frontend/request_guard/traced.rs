@@ -3,7 +3,7 @@
 
 use std::{pin::Pin, sync::Arc, time::Duration};
 
-use http::{HeaderMap, HeaderName};
+use http::{HeaderMap, HeaderName, StatusCode};
 
 use super::RequestGuard;
 use crate::{
@@ -73,21 +73,71 @@ pub(crate) fn within_span<'a, F: Future>(
     })
 }
 
+/// What the server span of a successful call shows.
+pub(crate) trait SpanResult {
+    /// The status over HTTP.
+    fn http_status(&self, op: Op) -> StatusCode;
+
+    fn describe(&self, op: Op, span: &mut Span);
+}
+
+impl SpanResult for CommandResult {
+    fn http_status(&self, op: Op) -> StatusCode {
+        http_status(op, self)
+    }
+
+    fn describe(&self, op: Op, span: &mut Span) {
+        span.note(match (op, &self.updated) {
+            (Op::Get | Op::Exists, _) => Some(KeyValue::new("shard_cache.hit", self.found)),
+            // The reply of a Redis command says whether it has changed anything.
+            (_, Some(it)) if it.reply.is_none() => {
+                Some(KeyValue::new("shard_cache.applied", it.unmet.is_none()))
+            }
+            _ => None,
+        });
+    }
+}
+
+/// Runs a call that consists of several requests, such as a batch, in one server span. The requests have no server spans.
+pub(crate) async fn in_call_span<T: SpanResult>(
+    api: Api,
+    op: Op,
+    span: Option<Box<Span>>,
+    work: Pin<&mut impl Future<Output = Result<T, ApiError>>>,
+) -> Result<T, ApiError> {
+    /// Records a cancellation if it is dropped with its span.
+    struct Open(Option<Box<Span>>, Api);
+
+    impl Drop for Open {
+        fn drop(&mut self) {
+            self.0.iter_mut().for_each(|span| abandon(span, self.1));
+        }
+    }
+
+    let mut open = Open(span, api);
+    let outcome = within_span(open.0.as_deref(), work).await;
+    if let Some(mut span) = open.0.take() {
+        conclude(&mut span, api, op, &outcome);
+    }
+    outcome
+}
+
 /// Records the result of a request.
 pub(super) fn conclude(
     span: &mut Span,
     api: Api,
     op: Op,
-    outcome: &Result<CommandResult, ApiError>,
+    outcome: &Result<impl SpanResult, ApiError>,
 ) {
     let refused = outcome.as_ref().err().map(ApiError::statuses);
+    outcome.iter().for_each(|done| done.describe(op, span));
     match api {
         Api::Grpc => {
             let code = refused.map_or(Code::Ok, |refused| refused.label);
             span.note([KeyValue::new("rpc.response.status_code", code.as_str())]);
         }
         Api::Http => {
-            let answered = outcome.as_ref().map(|done| http_status(op, done));
+            let answered = outcome.as_ref().map(|done| done.http_status(op));
             let status = answered.unwrap_or_else(|error| error.statuses().http);
             let status = i64::from(status.as_u16());
             span.note([KeyValue::new("http.response.status_code", status)]);

@@ -65,6 +65,7 @@ fn get_response(hit: Option<Hit>) -> pb::GetResponse {
         stored: 0,
         degraded: false,
         updated: None,
+        envelope: None,
     };
     pb::GetRequest::response(done, None).into()
 }
@@ -166,7 +167,7 @@ fn fields_of_the_request_override_the_nodes_defaults() {
             key: "k".into(),
             consistency,
             degrade,
-            explain: false,
+            ..Default::default()
         };
         let options = request.request(window(0), &limits)?.options;
         Ok::<_, Invalid>((options.consistency, options.degrade))
@@ -266,6 +267,7 @@ fn a_response_contains_the_explanation() {
         stored: 2,
         degraded: false,
         updated: None,
+        envelope: None,
     };
     let clock = LeapClock::default();
     drop(clock.sleep(Duration::from_micros(5_000_900)));

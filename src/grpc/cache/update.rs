@@ -13,9 +13,10 @@ use crate::{
     collections::flatten,
     coordinator::{Command, CommandResult, Request},
     frontend::{
-        ApiError, Invalid, Limits,
+        Invalid, Limits,
         convert::{
-            self, Window, request, update_options, value, wire_left, wire_ttl, wire_version,
+            self, Window, request, update_ttl, value, wire_duration, wire_left, wire_ttl,
+            wire_version,
         },
         transit::Reservation,
     },
@@ -39,9 +40,12 @@ impl KeyMessage for pb::UpdateRequest {
         let change = change(self.change.ok_or(Invalid::NoChange)?, limits)?;
         let command = Command::Update {
             what: Box::new((condition, change)),
-            ttl: wire_ttl(self.ttl)?,
+            ttl: update_ttl(
+                wire_ttl(self.ttl)?,
+                wire_duration("initial_ttl", self.initial_ttl)?,
+            )?,
         };
-        let request = request(
+        request(
             self.key,
             command,
             self.consistency,
@@ -49,9 +53,7 @@ impl KeyMessage for pb::UpdateRequest {
             self.explain,
             window,
             limits,
-        )?;
-        let options = update_options(request.options)?;
-        Ok(Request { options, ..request })
+        )
     }
 
     fn response(done: CommandResult, explain: Option<Box<pb::Explain>>) -> pb::UpdateResponse {
@@ -122,33 +124,22 @@ fn require_true<T>(field: &'static str, flag: bool, result: T) -> Result<T, Inva
 impl CacheApi {
     /// Executes an update, and reserves room for its response in the memory budget for large messages
     /// ([`crate::frontend::transit`]). The response can be large, because it can contain the previous value.
-    ///
-    /// If there is no room for the response, the next step depends on the result. If the update was not applied, the
-    /// response is dropped, and the update is executed again when there is room. If the update was applied, it must not
-    /// run twice, so its response is kept while it waits for room.
     pub(in crate::grpc) async fn update_reserved(
         &self,
         caller: &Caller,
         metadata: &MetadataMap,
         received: Received<pb::UpdateRequest>,
     ) -> Result<(pb::UpdateResponse, Reservation), Status> {
-        let for_node = (!received.room.is_empty()).then(|| caller.transit.for_node());
-        let transit = for_node.as_ref().unwrap_or(&caller.transit);
-        let answer = |request: pb::UpdateRequest| async move {
-            let response = self.execute(metadata, request).await?;
-            if response.applied == Some(false) {
-                return Ok((response, None));
-            }
-            let room = transit.reserve(response.encoded_len()).await;
-            let room = room.map_err(|_overloaded| ApiError::ResponseDropped)?;
-            Ok((response, Some(room)))
-        };
-        let bytes = |(response, room): &(pb::UpdateResponse, Option<Reservation>)| match room {
-            Some(_) => 0,
-            None => response.encoded_len(),
-        };
-        let ((response, kept), room) = with_room(caller, received, bytes, answer).await?;
-        Ok((response, kept.unwrap_or(room)))
+        let answer = |request: pb::UpdateRequest| self.execute(metadata, request);
+        let is_applied = |response: &pb::UpdateResponse| response.applied != Some(false);
+        with_room(
+            caller,
+            received,
+            pb::UpdateResponse::encoded_len,
+            is_applied,
+            answer,
+        )
+        .await
     }
 }
 

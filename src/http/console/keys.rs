@@ -37,7 +37,6 @@ use crate::{
 const SHOWN_BYTES_MAX: usize = 64 * 1024;
 /// The number of elements on one page of a collection.
 const SHOWN_ELEMENTS: usize = 200;
-const CONCURRENT_DELETES: usize = 64;
 const CONCURRENT_READS: usize = 16;
 const PATTERN_BYTES_MAX: usize = 256;
 
@@ -230,6 +229,7 @@ async fn scan(
     caller: Caller,
     uri: &Uri,
     headers: &HeaderMap,
+    is_for_deletion: bool,
 ) -> Result<(Database, ScanPage), ApiError> {
     let given: PageParameters = parse_query(uri)?;
     let database = database(given.database)?;
@@ -260,7 +260,10 @@ async fn scan(
         headers,
         Ok(None),
     );
-    let mut page = guard.scan_all_keys(context, parameters).await?;
+    let mut page = match is_for_deletion {
+        true => guard.scan_for_deletion(context, parameters).await?,
+        false => guard.scan_all_keys(context, parameters).await?,
+    };
     page.keys
         .retain(|key| pattern.as_ref().is_none_or(|it| it.matches(key)));
     Ok((database, page))
@@ -273,7 +276,7 @@ pub(super) async fn list(
     headers: HeaderMap,
 ) -> Reply {
     let guard = &console.guard;
-    let (database, page) = scan(guard, caller, &uri, &headers).await?;
+    let (database, page) = scan(guard, caller, &uri, &headers, false).await?;
     let mut document = json!({
         "keys": Vec::from_iter(page.keys.iter().map(|it| BASE64.encode(it))),
         "next_cursor": page.next_cursor.map(|it| it.to_string()),
@@ -304,14 +307,13 @@ pub(super) async fn delete_page(
 ) -> Reply {
     let guard = &console.guard;
     console.admit_change(console.may_change(&caller), &headers)?;
-    let (database, page) = scan(guard, caller, &uri, &headers).await?;
-    for names in page.keys.chunks(CONCURRENT_DELETES) {
-        let keys = names.iter().map(|it| Key::new(database.stored(it.clone())));
-        let deletes = Vec::from_iter(keys.map(|key| execute(guard, key, Command::Delete)));
-        try_join_all(deletes).await?;
-    }
+    let (database, page) = scan(guard, caller, &uri, &headers, true).await?;
+    let deadline = guard.clock.monotonic() + guard.limits.max_request_timeout;
+    let deleted = guard
+        .delete_keys(Api::Http, database, &page.keys, deadline)
+        .await?;
     Ok(Json(json!({
-        "deleted": page.keys.len(),
+        "deleted": deleted,
         "next_cursor": page.next_cursor.map(|it| it.to_string()),
     })))
 }

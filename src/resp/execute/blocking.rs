@@ -3,18 +3,11 @@
 //! The clients of a node that wait for the same key form a queue. Only the first one watches the key, so a new element
 //! wakes one client per node. An atomic update decides which of them gets it. Each consumer group of a stream has its own queue.
 
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, AtomicI64, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{collections::HashMap, sync::Arc, time::Duration};
 
 use bytes::BytesMut;
 use futures_util::future::{join_all, select_all};
-use tokio::sync::{Mutex as FairMutex, Notify, oneshot};
+use tokio::sync::{Mutex as FairMutex, oneshot};
 
 use super::{
     copies::AwaitedCopies,
@@ -24,7 +17,6 @@ use super::{
 use crate::{
     coordinator::transaction::Need,
     key::Key,
-    notifications::{Change, ClientId, Listener},
     resp::{
         Port,
         clients::Client,
@@ -42,9 +34,6 @@ use crate::{
     sync::{Mutex, lock},
 };
 
-/// Pause before a client watches a key again after its watch was lost. The next watch may be lost at once, too.
-const LOST_PAUSE: Duration = Duration::from_millis(50);
-
 type QueueName = (Key, Queueing);
 
 /// The clients of a node that wait for keys.
@@ -54,8 +43,6 @@ pub(in crate::resp) struct Waiters {
     queues: Mutex<HashMap<QueueName, Arc<FairMutex<()>>>>,
     /// For each key, the number of its queues, and of its queues for consumer groups.
     queue_counts: Mutex<[HashMap<Key, usize>; 2]>,
-    /// The id of the latest listener. These ids are negative, and thus differ from those of tracking clients.
-    last_id: AtomicI64,
 }
 
 impl Waiters {
@@ -247,8 +234,7 @@ impl Blocked {
             Queueing::None => None,
             Queueing::ByKey | Queueing::ByGroup(_) => Some(place.queue.lock().await),
         };
-        let alarm = Arc::new(Alarm::default());
-        let listener = Arc::clone(&alarm) as Arc<dyn Listener>;
+        let alarm = guard.notifications.alarm();
         loop {
             // A change of this node's copy has rung the alarm, or the previous client has left an element.
             if self.seems_ready(requests, attempt)
@@ -256,7 +242,7 @@ impl Blocked {
             {
                 return reply;
             }
-            guard.notifications.watch(key, place.id, &listener).await;
+            alarm.watch(key).await;
             match self.check(requests, attempt).await {
                 // As in Redis, a value of another type ends the wait only for XREADGROUP.
                 Err(error)
@@ -270,10 +256,7 @@ impl Blocked {
                     }
                 }
             }
-            alarm.rung.notified().await;
-            if !alarm.is_write.load(Relaxed) {
-                guard.clock.sleep(LOST_PAUSE).await;
-            }
+            alarm.changed().await;
         }
     }
 
@@ -353,11 +336,10 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// A client's place in the queue of a key. Dropping it ends the client's watch.
+/// A client's place in the queue of a key.
 struct Place<'a> {
     port: &'a Port,
     name: QueueName,
-    id: ClientId,
     queue: Arc<FairMutex<()>>,
 }
 
@@ -366,7 +348,6 @@ impl<'a> Place<'a> {
         let waiters = &port.waiters;
         Self {
             port,
-            id: waiters.last_id.fetch_sub(1, Relaxed) - 1,
             queue: Arc::clone(
                 lock(&waiters.queues)
                     .entry(name.clone())
@@ -382,7 +363,6 @@ impl<'a> Place<'a> {
 
 impl Drop for Place<'_> {
     fn drop(&mut self) {
-        self.port.guard.notifications.unwatch(self.id);
         let mut queues = lock(&self.port.waiters.queues);
         drop(std::mem::take(&mut self.queue));
         if queues
@@ -392,21 +372,5 @@ impl Drop for Place<'_> {
             queues.remove(&self.name);
             self.port.waiters.count_queue(&self.name, -1);
         }
-    }
-}
-
-/// Wakes a waiting client.
-#[derive(Default)]
-struct Alarm {
-    rung: Notify,
-    /// Whether a write has caused the last alarm.
-    is_write: AtomicBool,
-}
-
-impl Listener for Alarm {
-    fn changed(&self, change: &Change) {
-        self.is_write
-            .store(matches!(change, Change::Key(_, Some(_))), Relaxed);
-        self.rung.notify_one();
     }
 }

@@ -112,6 +112,8 @@ impl Requests {
     ) -> Result<Reply, ApiError> {
         let prefix = options.pattern.as_ref().map(Pattern::prefix);
         let prefix = prefix.unwrap_or_default();
+        let for_deletion = options.is_for_deletion.then(|| keyspace.for_deletion());
+        let keyspace = for_deletion.as_ref().unwrap_or(keyspace);
         let found = self.page(keyspace, database, prefix, options.cursor, options.count);
         let found = found.await?;
         let mut keys = found.keys;

@@ -21,6 +21,7 @@ pub(in crate::resp) fn refused(refusal: &ApiError) -> Reply {
         }
         ApiError::Denied(denied) => Fault::from(*denied).to_string(),
         ApiError::ResponseDropped
+        | ApiError::PartlyDeleted { .. }
         | ApiError::Request(
             RequestError::Unknown { .. }
             | RequestError::Unanswered
@@ -60,6 +61,7 @@ pub(in crate::resp) const fn may_be_applied(refusal: &ApiError) -> bool {
     matches!(
         refusal,
         ApiError::ResponseDropped
+            | ApiError::PartlyDeleted { .. }
             | ApiError::Request(
                 RequestError::Unknown { .. }
                     | RequestError::Unanswered

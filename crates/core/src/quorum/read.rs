@@ -61,6 +61,8 @@ pub enum Newest {
         holder: u8,
         /// Whether the owner returned only the version because the value is large.
         is_large: bool,
+        /// Whether the owner returned only the version of a hidden envelope. See [`Newest::is_hidden`].
+        is_hidden_version: bool,
         /// Set if the owner has executed a read-only function, such as a Redis command, instead of returning a large
         /// value. This is the function's reply.
         function_reply: Option<Box<Bytes>>,
@@ -68,6 +70,13 @@ pub enum Newest {
 }
 
 impl Newest {
+    /// Whether the value is a hidden envelope, so that the key has no value for clients.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        matches!(self, Self::Value { record, is_hidden_version, .. }
+            if *is_hidden_version || record.as_ref().is_some_and(Record::is_hidden))
+    }
+
     /// The newest version, if any owner knows one.
     #[must_use]
     pub const fn version(&self) -> Option<Version> {
@@ -355,6 +364,20 @@ impl ReadTally {
             }
     }
 
+    /// Whether the newest answer is a hidden envelope.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        let newest = self.newest_position().ok();
+        match newest.and_then(|it| self.replies[usize::from(it)].as_ref()) {
+            Some(ReadReply::Holds { held, .. }) => match held {
+                RecordReply::Whole(record) => record.is_hidden(),
+                RecordReply::Hidden(_) => true,
+                RecordReply::Version(_) | RecordReply::Evaluated(..) => false,
+            },
+            _ => false,
+        }
+    }
+
     /// The highest mark of the owners that have no trace of the key.
     #[must_use]
     pub fn mark(&self) -> Option<Version> {
@@ -397,12 +420,14 @@ impl ReadTally {
             let (version, rank) = match reply {
                 Some(ReadReply::Holds { held, .. }) => match held {
                     RecordReply::Whole(record) => (record.version, Rank::Record),
-                    RecordReply::Version(version) if self.for_version.contains(position) => {
+                    RecordReply::Version(version) | RecordReply::Hidden(version)
+                        if self.for_version.contains(position) =>
+                    {
                         (*version, Rank::Version)
                     }
-                    RecordReply::Version(version) | RecordReply::Evaluated(version, _) => {
-                        (*version, Rank::LargeValue)
-                    }
+                    RecordReply::Version(version)
+                    | RecordReply::Hidden(version)
+                    | RecordReply::Evaluated(version, _) => (*version, Rank::LargeValue),
                 },
                 Some(ReadReply::Miss { absence, .. }) => match absence {
                     Absence::Gone(version) => (*version, Rank::Gone),
@@ -423,10 +448,13 @@ impl ReadTally {
     fn newest_in(&self, holder: u8, reply: Option<ReadReply>) -> Newest {
         match reply {
             Some(ReadReply::Holds { held, .. }) => {
-                let version = held.version();
+                let (version, is_hidden_version) =
+                    (held.version(), matches!(held, RecordReply::Hidden(_)));
                 let (record, is_large, function_reply) = match held {
                     RecordReply::Whole(record) => (Some(record), false, None),
-                    RecordReply::Version(_) => (None, !self.for_version.contains(holder), None),
+                    RecordReply::Version(_) | RecordReply::Hidden(_) => {
+                        (None, !self.for_version.contains(holder), None)
+                    }
                     RecordReply::Evaluated(_, reply) => (None, true, Some(Box::new(reply))),
                 };
                 Newest::Value {
@@ -434,6 +462,7 @@ impl ReadTally {
                     record,
                     holder,
                     is_large,
+                    is_hidden_version,
                     function_reply,
                 }
             }

@@ -617,6 +617,7 @@ fn only_owners_that_were_asked_for_the_record_reveal_large_values() {
         record: None,
         holder,
         is_large,
+        is_hidden_version: false,
     };
     let mut tally = ReadTally::new(TWO_OF_THREE);
     tally.request_version(0);

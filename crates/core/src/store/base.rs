@@ -63,7 +63,7 @@ pub struct OwnCopy {
     /// `None` if the key has no live value.
     pub record: Option<Record>,
     pub known: Known,
-    /// Whether another owner may still have a value that this one has evicted.
+    /// Whether another owner may still have a value that this one has evicted, or the record is a hidden envelope.
     pub needs_tombstone: bool,
     pub list: Option<Arc<ReceiptList>>,
     /// The hybrid time of the oldest receipts that the next list keeps, in milliseconds.

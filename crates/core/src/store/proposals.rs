@@ -30,7 +30,10 @@ impl Store {
         let found = shard
             .blocked(&probe)
             .unwrap_or_else(|| shard.look_up(&probe, now_millis, true));
-        let needs_tombstone = matches!(found, Lookup::Miss(Absence::Ghost(_) | Absence::Unsure(_)));
+        let needs_tombstone = match &found {
+            Lookup::Hit(record) => record.is_hidden(),
+            found => matches!(found, Lookup::Miss(Absence::Ghost(_) | Absence::Unsure(_))),
+        };
         let (known, record, mark) = match found {
             Lookup::Hit(record) => (Known::Value(record.version), Some(record), None),
             Lookup::Miss(Absence::Gone(version) | Absence::Ghost(version)) => {

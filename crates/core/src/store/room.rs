@@ -124,7 +124,7 @@ impl Store {
                 let tombstone = shard.put(probe, &state, entry, source.warmth());
                 totals.sub(room.without(after));
                 self.totals.tombstones.sub(tombstone);
-                let replaced = state.is_live;
+                let replaced = state.is_visible();
                 return Applied::Stored { replaced };
             }
             drop(shard);

@@ -37,6 +37,8 @@ pub struct ScanOptions {
     pub kind: Option<Bytes>,
     /// NOVALUES, which only HSCAN accepts.
     pub(crate) omits_values: bool,
+    /// Whether a transaction scans for the keys that it flushes.
+    pub is_for_deletion: bool,
 }
 
 impl ScanOptions {
@@ -47,16 +49,15 @@ impl ScanOptions {
         count: usize::MAX,
         kind: None,
         omits_values: false,
+        is_for_deletion: false,
     };
 
     /// Parses the arguments from `first` on.
     pub fn parse(command: &Arguments, first: usize) -> Result<Self, Fault> {
         let mut options = Self {
             cursor: cursor(command.get(first)).ok_or(Fault::Cursor)?,
-            pattern: None,
             count: COUNT,
-            kind: None,
-            omits_values: false,
+            ..Self::FIRST
         };
         let mut place = first + 1;
         while place < command.len() {

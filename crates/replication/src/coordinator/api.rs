@@ -10,9 +10,10 @@ use crate::{
         Coordinator, HotKey, RequestOptions, Unavailable, request::RequestError, settings::Policy,
     },
     key::{Key, Slot},
+    protocol::Feature,
     telemetry::Op,
     transport::flow::LinkPermit,
-    update::ValueLimits,
+    update::{NotUpdated, ValueLimits},
     version::{Stamp, Version},
     workers::Workers,
 };
@@ -146,6 +147,18 @@ impl Coordinator {
     /// [`Unavailable::Joining`] before it has a ring, or as [`Self::check_admitting`].
     pub fn check_serving(&self) -> Result<(), Unavailable> {
         self.context.check_serving()
+    }
+
+    /// Checks whether all members know envelopes. An older one would return them to its clients.
+    ///
+    /// # Errors
+    /// [`NotUpdated::OldMember`]
+    pub fn check_fills(&self) -> Result<(), Unavailable> {
+        let view = self.context.view.borrow();
+        match Feature::Safeguards.is_supported_by_offline_members_too(&view) {
+            true => Ok(()),
+            false => Err(NotUpdated::OldMember.into()),
+        }
     }
 
     /// The present hybrid time in milliseconds.

@@ -117,7 +117,7 @@ impl ReadSummary {
             answered,
             is_degraded: tally.is_degraded(),
             is_undecided: tally.is_undecided(),
-            needs_tombstone: tally.may_be_evicted(),
+            needs_tombstone: tally.may_be_evicted() || tally.is_hidden(),
             mark_millis: tally.mark().map_or(0, |it| it.stamp.millis()),
         }
     }
@@ -447,7 +447,9 @@ impl ReadCoordinator {
             return Err(replies);
         }
         let (found, hit) = match replies.newest {
-            Newest::Value { .. } if projection == Projection::Version => (true, None),
+            Newest::Value { .. } if projection == Projection::Version => {
+                (!replies.newest.is_hidden(), None)
+            }
             Newest::Value {
                 record: Some(record),
                 ..
@@ -474,7 +476,7 @@ impl ReadCoordinator {
             Newest::Value { record: None, .. } => return Err(replies),
             Newest::Nothing | Newest::Unsure | Newest::Gone(_) | Newest::Ghost(_) => (false, None),
         };
-        Ok(CommandResult {
+        let mut done = CommandResult {
             found,
             hit,
             version: Some(version),
@@ -482,7 +484,9 @@ impl ReadCoordinator {
             needs_tombstone,
             mark_millis: replies.mark_millis,
             ..CommandResult::default()
-        })
+        };
+        done.open_envelope();
+        Ok(done)
     }
 
     /// Completes a read that needs more than the owners' first answers. Fetches the record and writes it back, as far
@@ -531,7 +535,7 @@ impl ReadCoordinator {
         ) && attempt.function.is_some_and(|it| !it.may_fetch())
         {
             return Ok(Resolution::Answer(CommandResult {
-                found: true,
+                found: !newest.is_hidden(),
                 ..done
             }));
         }
@@ -591,12 +595,15 @@ impl ReadCoordinator {
             self.context.hit(record, self.context.clock.wall_millis())
         };
         drop(fetched.permit);
-        Ok(Resolution::Answer(CommandResult {
+        let mut done = CommandResult {
             found: hit.is_some(),
-            hit: hit.filter(|_| projection != Projection::Version),
+            hit,
             version,
             ..done
-        }))
+        };
+        done.open_envelope();
+        done.hit.take_if(|_| projection == Projection::Version);
+        Ok(Resolution::Answer(done))
     }
 
     /// Returns the newest record. Fetches it from an owner if the answers only had its version. The result has no

@@ -9,6 +9,7 @@ use crate::{
     clock::Monotonic,
     clock_skew::ClockOff,
     coordinator::explanation::Explanation,
+    envelope::{self, Envelope},
     key::Key,
     operation::Projection,
     store::{Body, Value},
@@ -239,8 +240,8 @@ pub struct CommandResult {
     /// Whether fewer owners took part than the consistency level requires, or those that did may lack writes of earlier
     /// configurations of the slot.
     pub degraded: bool,
-    /// For a read without a value: whether the owners that answered may only have evicted it. A later read can then find
-    /// it on another owner, so a write that relies on the absence must store a tombstone.
+    /// For a read without a value: whether a write that relies on the absence must store a tombstone. Either the owners
+    /// that answered may only have evicted the value, or the key has a hidden envelope, whose tokens the write must end.
     pub needs_tombstone: bool,
     /// For a read without a value: the hybrid time up to which the key may have had versions above `version`, because marks
     /// have replaced them. 0 without such a mark.
@@ -252,9 +253,25 @@ pub struct CommandResult {
     pub is_simultaneous: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
+    /// The envelope that was stored instead of the value in `hit`.
+    pub envelope: Option<Box<Envelope>>,
 }
 
 impl CommandResult {
+    /// Replaces a stored value in `hit` by what clients see.
+    #[inline]
+    pub(super) fn open_envelope(&mut self) {
+        if let Some(envelope) = self.hit.as_ref().and_then(|it| Envelope::of(&it.value)) {
+            self.hit = self.hit.take().and_then(|hit| {
+                let value = envelope.visible()?.clone();
+                Some(Hit { value, ..hit })
+            });
+            self.needs_tombstone |= self.hit.is_none();
+            self.found &= self.hit.is_some();
+            self.envelope = Some(Box::new(envelope));
+        }
+    }
+
     /// Whether the key of a read may have been written in the last 1.5 s, if clocks differ by at most 500 ms.
     #[must_use]
     #[inline]
@@ -290,6 +307,13 @@ pub struct Hit {
 }
 
 impl Hit {
+    /// What clients see of a stored value.
+    #[inline]
+    pub(super) fn opened(self) -> Option<Self> {
+        let value = envelope::visible(self.value)?;
+        Some(Self { value, ..self })
+    }
+
     /// The expiry in milliseconds of hybrid time.
     #[must_use]
     pub fn expires_at(&self) -> Option<u64> {

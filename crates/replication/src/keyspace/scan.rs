@@ -233,7 +233,7 @@ impl Keyspace {
         let mut keys = Vec::with_capacity(listed.keys.len());
         for chunk in listed.keys.chunks(CONCURRENT_LOOKUPS) {
             let lookups = chunk.iter().map(|named| async {
-                if named.is_certain {
+                if named.is_certain || self.is_for_deletion {
                     return Ok(true);
                 }
                 let key = Key::new(named.key.clone());
@@ -273,8 +273,8 @@ struct KeyList {
 struct ListedKey {
     position: u64,
     key: Bytes,
-    /// Whether all answering owners have listed the key, and none has an intent for it. Otherwise the coordinator must
-    /// read it to learn whether it exists.
+    /// Whether all answering owners have listed the key, and none has an intent or a hidden envelope. Otherwise the
+    /// coordinator must read it to learn whether it exists.
     is_certain: bool,
 }
 

@@ -142,6 +142,10 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.record = Some(match held {
                 RecordReply::Whole(record) => encode_record(record),
                 RecordReply::Version(version) => encode_version(version),
+                RecordReply::Hidden(version) => peer::Record {
+                    kind: peer::record::Kind::Hidden.into(),
+                    ..encode_version(version)
+                },
                 RecordReply::Evaluated(version, function_reply) => {
                     reply.function_reply = function_reply;
                     encode_version(version)
@@ -221,7 +225,10 @@ pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Mal
                 OperationReply::Read(ReadReply::Holds { held, vote })
             }
             Some(record) => {
-                let held = RecordReply::Whole(decode_record(record)?);
+                let held = match record.kind() {
+                    peer::record::Kind::Hidden => RecordReply::Hidden(decode_version(&record)),
+                    _ => RecordReply::Whole(decode_record(record)?),
+                };
                 OperationReply::Read(ReadReply::Holds { held, vote })
             }
         },
@@ -363,6 +370,7 @@ pub fn decode_record(record: peer::Record) -> Result<Record, Malformed> {
             Value::Tree(Tree::patched(None, &bytes).ok_or(Malformed::Tree)?)
         }
         peer::record::Kind::VersionOnly
+        | peer::record::Kind::Hidden
         | peer::record::Kind::Ghost
         | peer::record::Kind::Unsure => {
             return Err(Malformed::RecordKind { kind: record.kind });
@@ -421,6 +429,7 @@ fn decode_absence(record: &peer::Record) -> Result<Absence, Malformed> {
         peer::record::Kind::Text
         | peer::record::Kind::Bytes
         | peer::record::Kind::Tree
+        | peer::record::Kind::Hidden
         | peer::record::Kind::VersionOnly => Err(Malformed::RecordKind { kind: record.kind }),
     }
 }

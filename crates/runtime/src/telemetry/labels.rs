@@ -403,6 +403,18 @@ labels! {
         NoBudget = "no_budget",
     }
 
+    /// What a read with `fill` has returned, if it found no fresh value at first.
+    FillOutcome = "outcome" {
+        /// A fill token.
+        Token = "token",
+        /// The value that another caller has stored meanwhile.
+        Waited = "waited",
+        /// A stale value, without a token.
+        Stale = "stale",
+        /// Neither a value nor a token, because the wait has ended.
+        Unfilled = "unfilled",
+    }
+
     /// Whether this node has sent or received the data.
     Direction = "direction" { Sent = "sent", Received = "received", }
 

@@ -21,8 +21,8 @@ use super::{
     constant::{ConstHistogram, Constants, by, help_text, single},
     exposition::{self, Format},
     labels::{
-        AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, Handles,
-        HedgeOutcome, HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal,
+        AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, FillOutcome,
+        Handles, HedgeOutcome, HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal,
         RemovalReason, RepairMode, RetryReason, ShedReason, WalSource,
     },
     latencies::{Exemplar, Exemplars, Latencies},
@@ -126,6 +126,8 @@ metrics! {
     tracking_clients: Gauge,
     /// Redis clients that wait in a blocking command such as BLPOP.
     blocked_clients: Gauge,
+    /// Reads that wait until another caller has filled their key.
+    fill_waiters: Gauge,
     /// Lua scripts that this node keeps in memory.
     cached_scripts: Gauge,
     /// Memory for published messages, watches and reports of changed keys that wait to be sent to other nodes.
@@ -149,6 +151,8 @@ metrics! {
     /// Reads that an owner had not answered within the hedging delay (client.hedging.timeout or less). The outcome says
     /// whether this node also asked another owner.
     hedges: Handles<HedgeOutcome, Counter>,
+    /// Reads with `fill` that found no fresh value, by what they returned.
+    fills: Handles<FillOutcome, Counter>,
     /// Times that this node repeated a write with a higher version, because an owner held a newer one.
     restamps: Counter,
     /// Atomic updates that this node executed, or forwarded to the first owner of the key that it could reach.

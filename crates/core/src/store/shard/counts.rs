@@ -2,7 +2,7 @@
 
 use super::{
     Database, Shard, Slot,
-    head::{DECISION, GHOST, PREFIXED, TOMBSTONE},
+    head::{DECISION, GHOST, HIDDEN, PREFIXED, TOMBSTONE},
     records::Stored,
 };
 
@@ -10,7 +10,7 @@ impl Shard {
     /// Replaces `old` by `new` in the count of their key's slot. Both must be in the pages.
     #[inline(always)]
     pub(super) fn account_key(&mut self, old: Option<&Stored>, new: Option<&Stored>) {
-        let is_key = |it: &&Stored| !it.head.has(TOMBSTONE | GHOST | DECISION);
+        let is_key = |it: &&Stored| !it.head.has(TOMBSTONE | GHOST | DECISION | HIDDEN);
         match (old.filter(is_key), new.filter(is_key)) {
             (None, Some(new)) => self.add_to_count(new, 1),
             (Some(old), None) => self.add_to_count(old, -1),

@@ -6,7 +6,8 @@ use super::{
     records::Stored,
 };
 use crate::{
-    store::ValueItem,
+    envelope::is_envelope,
+    store::{Value, ValueItem},
     tree::{Tree, TreeKind},
     version::Version,
 };
@@ -27,7 +28,10 @@ impl Shard {
         let live = (state.found.record).filter(|_| state.is_live && !state.has_intent());
         // A change of a field that expires can change the expiry of the record.
         live.and_then(|it| self.pages.tree(it.location, &it.head))
-            .is_some_and(|it| it.kind() != TreeKind::ExpiringHash)
+            .is_some_and(|it| match it.kind() {
+                TreeKind::Bytes => !is_envelope(&Value::Tree(it.clone())),
+                kind => kind != TreeKind::ExpiringHash,
+            })
     }
 
     /// Like [`Self::begin_replacement`], for an update that has held the lock since it got `state`.

@@ -21,8 +21,10 @@ pub(super) const NEVER: u64 = (1 << 48) - 1;
 /// The kind of a record. A value has neither of these flags.
 pub(super) const TOMBSTONE: u16 = 1;
 pub(super) const GHOST: u16 = 1 << 1;
-/// The record was removed, and only takes up space.
-pub(super) const DEAD: u16 = 1 << 2;
+/// Both flags together: the record was removed, and only takes up space.
+const DEAD: u16 = TOMBSTONE | GHOST;
+/// The value is a hidden envelope.
+pub(super) const HIDDEN: u16 = 1 << 2;
 pub(super) const TEXT: u16 = 1 << 3;
 /// The value's class is not [`Class::Ordinary`].
 const CLASSED: u16 = 1 << 4;
@@ -116,6 +118,11 @@ impl Head {
         !self.has(TOMBSTONE | GHOST)
     }
 
+    /// Whether the record is a value, and no hidden envelope.
+    pub(super) const fn is_visible(&self) -> bool {
+        !self.has(TOMBSTONE | GHOST | HIDDEN)
+    }
+
     pub(super) const fn form(&self) -> Form {
         if self.has(TEXT) {
             Form::Text
@@ -159,9 +166,23 @@ impl Head {
         Self { flags, ..self }
     }
 
+    pub(super) const fn is_dead(&self) -> bool {
+        self.flags & DEAD == DEAD
+    }
+
+    /// The head of the same size for a removed record.
+    pub(super) const fn dead(mut self) -> Self {
+        if self.has(GHOST) {
+            (self.key_bytes, self.value_bytes) = (0, 0);
+        }
+        self.flags |= DEAD;
+        self
+    }
+
     /// Number of bytes up to the next record.
     pub(super) fn size(&self) -> usize {
         let body = usize::from(self.key_bytes) + usize::from(self.value_bytes);
-        (HEAD_BYTES + if self.has(GHOST) { 0 } else { body }).next_multiple_of(ALIGNMENT)
+        let is_ghost = self.flags & DEAD == GHOST;
+        (HEAD_BYTES + if is_ghost { 0 } else { body }).next_multiple_of(ALIGNMENT)
     }
 }

@@ -8,7 +8,7 @@ use std::{cmp::Reverse, collections::VecDeque};
 
 use bytes::Bytes;
 
-use super::head::{ALIGNMENT, DEAD, GHOST, HEAD_BYTES, Head, NEVER, SEPARATE};
+use super::head::{ALIGNMENT, GHOST, HEAD_BYTES, Head, NEVER, SEPARATE};
 use crate::store::{entry::Separate, tier::Tier};
 use crate::{tree::Tree, value::Value};
 
@@ -109,7 +109,7 @@ impl Page {
         let read = |at: usize| (at < self.bytes.len()).then(|| (at, Head::read(&self.bytes[at..])));
         let next = move |(at, head): &(usize, Head)| read(at + head.size());
         let all = std::iter::successors(read(self.first as usize), next);
-        all.filter(|(_, head)| !head.has(DEAD))
+        all.filter(|(_, head)| !head.is_dead())
     }
 
     fn due(&self) -> u64 {
@@ -319,8 +319,7 @@ impl Pages {
     }
 
     fn mark_dead(&mut self, location: Location, head: Head) {
-        let flags = head.flags | DEAD;
-        self.set_head(location, Head { flags, ..head });
+        self.set_head(location, head.dead());
         let number = location.split().0;
         let page = &mut self.pages[number];
         page.dead_bytes += head.size() as u32;
@@ -403,7 +402,7 @@ impl Pages {
                 && let Some((_, at)) = page.soonest.pop_if(|it| it.0 <= now_millis)
             {
                 let head = Head::read(&page.bytes[at as usize..]);
-                if !head.has(DEAD) && head.expiry <= now_millis {
+                if !head.is_dead() && head.expiry <= now_millis {
                     *budget -= 1;
                     expired.push(Location::new(number, at as usize));
                 }

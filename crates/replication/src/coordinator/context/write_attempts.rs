@@ -92,6 +92,7 @@ impl AttemptResult {
             is_near_transaction: false,
             is_simultaneous: false,
             updated: None,
+            envelope: None,
         }
     }
 

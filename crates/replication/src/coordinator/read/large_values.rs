@@ -143,7 +143,8 @@ impl ReadCoordinator {
             ..UpdateReply::default()
         });
         ControlFlow::Break(Resolution::Answer(CommandResult {
-            found: true,
+            found: !newest.is_hidden(),
+            needs_tombstone: newest.is_hidden(),
             version: Some(version),
             degraded: done.degraded,
             updated: updated.map(Box::new),

@@ -38,12 +38,14 @@ impl ReadCoordinator {
             } if is_complete(vote) => {
                 let version = Some(record.version);
                 let hit = self.context.hit(record, local.now.wall_millis);
-                Some(CommandResult {
+                let mut done = CommandResult {
                     found: hit.is_some(),
                     hit,
                     version,
                     ..CommandResult::default()
-                })
+                };
+                done.open_envelope();
+                Some(done)
             }
             ReadReply::Holds {
                 held: RecordReply::Version(version),

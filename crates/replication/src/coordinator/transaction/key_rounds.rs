@@ -55,8 +55,9 @@ pub(super) struct Answer {
 pub(super) type Promise = Answer;
 
 impl Answer {
-    pub(super) const fn has_value(&self) -> bool {
-        matches!(self.newest, Newest::Value { .. })
+    /// Whether the key has a value for clients, or an intent.
+    pub(super) fn has_value(&self) -> bool {
+        matches!(self.newest, Newest::Value { .. }) && !self.newest.is_hidden()
     }
 
     /// The newest record, if it is a value that this node has.
@@ -214,7 +215,7 @@ impl DistributedTransaction<'_> {
 
     /// Gets the newest value from an owner, unless the answer has it.
     pub(super) async fn fetch(&self, key: &Key, answer: &mut Answer) -> Result<(), Setback> {
-        if !answer.has_value() || answer.record().is_some() {
+        if !matches!(answer.newest, Newest::Value { record: None, .. }) {
             return Ok(());
         }
         let (recorder, lease) = (self.round_recorder(), self.lease_of(answer.round));

@@ -15,7 +15,7 @@ use crate::{
     },
     key::Key,
     operation::Projection,
-    store::NotPromised,
+    store::{NotPromised, Record},
 };
 
 /// Reads this node's copies from any thread.
@@ -53,7 +53,8 @@ impl OwnCopies {
             Some(Err(NotPromised::Leased)) => return Err(Setback::Leased),
             Some(Err(_)) | None => return Ok(None),
         };
-        let has_value = copy.record.is_some();
+        let is_hidden = copy.record.as_ref().is_some_and(Record::is_hidden);
+        let has_value = copy.record.is_some() && !is_hidden;
         context.note_request(key, context.clock.monotonic());
         if need != Need::Presence {
             context.count_lookup(&CommandResult {
@@ -65,16 +66,17 @@ impl OwnCopies {
             let expires_in = record
                 .expires_at
                 .map(|at| std::time::Duration::from_millis(at.saturating_sub(now_millis)));
-            Some(Hit {
+            let stored = Hit {
                 value: record.value()?.clone(),
                 expires_in,
                 as_of_millis: now_millis,
-            })
+            };
+            stored.opened()
         });
         let observed = Observed {
             version: copy.known.version(),
             has_value,
-            needs_tombstone: copy.needs_tombstone && !context.is_single_owner(key),
+            needs_tombstone: is_hidden || copy.needs_tombstone && !context.is_single_owner(key),
             mark_millis: copy.mark_millis(),
             copy: Some(Box::new(copy)),
             ..Observed::default()

@@ -198,7 +198,8 @@ impl DistributedTransaction<'_> {
         let hit = record.and_then(|it| {
             self.coordinator
                 .context
-                .hit(it.clone(), self.coordinator.context.clock.wall_millis())
+                .hit(it.clone(), self.coordinator.context.clock.wall_millis())?
+                .opened()
         });
         let observed = Observed {
             version: answer.newest.version(),

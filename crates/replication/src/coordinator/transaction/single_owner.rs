@@ -7,6 +7,7 @@ use crate::{
         CommandResult, SingleOwner,
         transaction::{Dependency, KeyRead, Observed, TransactionKey},
     },
+    envelope::is_envelope,
     intent::Content,
     key::Key,
     store::{LocalKey, Lookup, NotCommitted},
@@ -14,8 +15,8 @@ use crate::{
 };
 
 impl SingleOwner<'_> {
-    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, has an intent, or is in doubt.
-    /// With `is_lookup`, the read counts as a hit or a miss.
+    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, an intent or an envelope, or is in
+    /// doubt. With `is_lookup`, the read counts as a hit or a miss.
     pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
         let (context, wall_millis) = (self.context, self.wall_millis());
         if !self.may_read(key) {
@@ -25,6 +26,7 @@ impl SingleOwner<'_> {
             .store
             .read(key, context.hybrid.now(wall_millis).millis())
         {
+            Lookup::Hit(record) if record.value().is_some_and(is_envelope) => return None,
             Lookup::Hit(record) => (Some(record.version), context.hit(record, wall_millis), None),
             Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
             Lookup::Intent(_) | Lookup::InDoubt => return None,

@@ -341,6 +341,8 @@ impl UpdateCoordinator {
             (Ttl::Default, Change::Touch) | (Ttl::Never | Ttl::After(_), _) => {
                 Expiry::Replace(fresh)
             }
+            // A fill is a Set.
+            (Ttl::Default, _) if matches!(condition, Condition::Token(_)) => Expiry::Replace(fresh),
             (Ttl::Default | Ttl::Keep(_), _) => Expiry::Keep(fresh),
         };
         Update {
@@ -395,7 +397,8 @@ impl UpdateCoordinator {
         let expires_in = outcome
             .expires_at
             .map(|at| Monotonic::from_millis(at.saturating_sub(now_millis)));
-        CommandResult {
+        let mut done = CommandResult {
+            envelope: None,
             needs_tombstone: false,
             mark_millis: 0,
             is_near_transaction: false,
@@ -415,7 +418,9 @@ impl UpdateCoordinator {
                 expires_in,
                 reply: outcome.reply,
             })),
-        }
+        };
+        done.open_envelope();
+        done
     }
 
     /// Executes an update in its turn. If the future is dropped, the update may still be applied, and its key is fenced.

@@ -297,6 +297,18 @@ impl Base<'_> {
         }
     }
 
+    /// Whether clients see no difference between the base and the result of a change.
+    fn is_rewrite(&self, change: &Change, new: &Record) -> bool {
+        let has_value = |record: &Record| record.value().is_some() && !record.is_hidden();
+        match change {
+            Change::Keep => true,
+            Change::Delete | Change::Remove | Change::Fill(_) => {
+                self.current.as_ref().is_some_and(has_value) == has_value(new)
+            }
+            _ => false,
+        }
+    }
+
     fn apply(&self, updates: &[&update::Update]) -> (Record, UpdateResults, bool, bool) {
         let memory_of = |record: &Record| record.value().map_or(0, Value::memory_bytes);
         let (mut rejected, mut is_changed, mut is_rewrite) = (Vec::new(), false, true);
@@ -316,10 +328,7 @@ impl Base<'_> {
             }
             rejected.extend((!fits).then_some(index));
             is_changed |= fits;
-            is_rewrite &= !fits
-                || matches!(updates[index].change, Change::Keep)
-                || (self.current.is_none() && new.body == Body::Tombstone)
-                    && matches!(updates[index].change, Change::Delete | Change::Remove);
+            is_rewrite &= !fits || self.is_rewrite(&updates[index].change, new);
             fits
         };
         let versions = &self.versions[self.versions.len() - updates.len().max(1)..];

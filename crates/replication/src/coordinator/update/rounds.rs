@@ -292,6 +292,10 @@ impl UpdateCoordinator {
         };
         let read = self.reads.read(key, plan, options, &recorder);
         let done = Box::pin(read).await.ok()?;
+        if done.envelope.is_some() {
+            let current = local.filter(|it| Some(it.version) == done.version)?;
+            return unchanged(Some(&current), done.version, 0);
+        }
         // Another owner may still have the value. The rounds supersede it, so that the absence that the updates have seen
         // is final.
         if done.needs_tombstone {

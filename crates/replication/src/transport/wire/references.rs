@@ -24,7 +24,7 @@ pub fn sendable_reply(reply: &mut ReadReply, key: &Key, staging: &Staging) {
         && tree.bytes() > REPLY_BYTES_MAX.min(staging.limits.inline_bytes_max)
     {
         staging.offer(key, record);
-        *held = RecordReply::Version(record.version);
+        *held = RecordReply::version_of(record);
     }
 }
 

@@ -16,6 +16,7 @@ use super::{Malformed, budget_micros, decode_ballot, decode_record, encode_ballo
 use crate::{
     clock::Monotonic,
     collections,
+    envelope::{FillChange, Token},
     key::Key,
     operation::{ForwardedUpdates, QueuedUpdate, UpdateResults},
     store::{Body, Record, Value},
@@ -74,6 +75,7 @@ fn encode_update(queued: QueuedUpdate, now: Monotonic) -> peer::Update {
             Condition::Present => Some(WireCondition::Present(true)),
             Condition::Version(version) => Some(WireCondition::Version(encode_ballot(version))),
             Condition::Value(bytes) => Some(WireCondition::Value(bytes)),
+            Condition::Token(token) => Some(WireCondition::Token(token.get())),
         },
         change: Some(match change {
             Change::Set(value) => WireChange::Set(encode_value(value)),
@@ -82,15 +84,26 @@ fn encode_update(queued: QueuedUpdate, now: Monotonic) -> peer::Update {
             Change::Append(value) => WireChange::Append(encode_value(value)),
             Change::Touch => WireChange::Touch(true),
             Change::Keep => WireChange::Keep(true),
+            Change::Fill(FillChange::Grant(time)) => WireChange::GrantMillis(millis(time)),
+            Change::Fill(FillChange::Release(token)) => WireChange::ReleaseToken(token.get()),
+            Change::Fill(FillChange::Invalidate(time)) => {
+                WireChange::InvalidateMillis(millis(time))
+            }
             Change::Function(function) => WireChange::Function(function.encode()),
             Change::Encoded(function) => WireChange::Function(function),
         }),
-        // A time to live below 1 ms becomes 1 ms, because 0 means that the value does not expire.
-        ttl_millis: ttl.map_or(0, |ttl| {
-            u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1)
-        }),
+        ttl_millis: ttl.map_or(0, millis),
         keeps_expiry,
     }
+}
+
+/// A time below 1 ms becomes 1 ms, because 0 means that a value does not expire.
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1)
+}
+
+fn decode_token(token: u64) -> Result<Token, Malformed> {
+    Token::new(token).ok_or(Malformed::NoChange)
 }
 
 fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, Malformed> {
@@ -101,6 +114,7 @@ fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, M
         Some(WireCondition::Present(_)) => Condition::Present,
         Some(WireCondition::Version(version)) => Condition::Version(decode_ballot(version)),
         Some(WireCondition::Value(bytes)) => Condition::Value(bytes),
+        Some(WireCondition::Token(token)) => Condition::Token(decode_token(token)?),
     };
     let change = match update.change.ok_or(Malformed::NoChange)? {
         WireChange::Set(value) => Change::Set(decode_value(value)?),
@@ -110,6 +124,13 @@ fn decode_update(update: peer::Update, now: Monotonic) -> Result<QueuedUpdate, M
         WireChange::Append(value) => Change::Append(decode_value(value)?),
         WireChange::Touch(_) => Change::Touch,
         WireChange::Keep(_) => Change::Keep,
+        WireChange::GrantMillis(time) => {
+            Change::Fill(FillChange::Grant(Duration::from_millis(time)))
+        }
+        WireChange::ReleaseToken(token) => Change::Fill(FillChange::Release(decode_token(token)?)),
+        WireChange::InvalidateMillis(time) => {
+            Change::Fill(FillChange::Invalidate(Duration::from_millis(time)))
+        }
         WireChange::Function(function) => Change::Encoded(function),
     };
     Ok(QueuedUpdate {

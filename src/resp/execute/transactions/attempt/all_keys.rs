@@ -97,6 +97,7 @@ impl GroupAttempt<'_> {
         let max = self.requests.route.port.key_budget.keys_max();
         let markers = self.group.first().flushed_databases().count();
         let mut options = ScanOptions::FIRST;
+        options.is_for_deletion = true;
         loop {
             let (requests, question) = (self.requests.with_new_deadline(), options.clone());
             let page = (requests.ask_cluster(database, Question::Scan(question))).await;
