@@ -164,6 +164,7 @@ const SCENARIOS: &[(PlantedBug, &str)] = &[
     (PlantedBug::ResolveUnconditional, PROPOSED_TRANSACTIONS),
     (PlantedBug::DecisionReusedEarly, PROPOSED_TRANSACTIONS),
     (PlantedBug::RepliesNotStored, "empty-queues.yaml"),
+    (PlantedBug::TokenIgnored, "fills-during-faults.yaml"),
     (
         PlantedBug::MessagesNotRepeated,
         "messages-during-faults.yaml",

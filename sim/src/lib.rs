@@ -13,6 +13,7 @@
 //!   requests; [`faults`]: fault injection
 //! - `local_reads`: clients that read from the own copies of nodes
 //! - `collections`: clients of large lists and hashes; `hot_keys`: clients that compete for two keys
+//! - `fills`: services that cache the rows of a database
 //! - `accounts`: clients whose keys must survive the loss of other slots
 //! - [`plant`], `client_bugs`: known bugs that test the checker; [`known_bugs`]: a run that reveals each
 //! - [`fault`], [`plan`]: the faults of a run; [`scenario`]: a run as a file; [`span`]: durations in it
@@ -45,6 +46,7 @@ mod disk_faults;
 mod disturbance;
 pub mod fault;
 pub mod faults;
+mod fills;
 mod hot_keys;
 pub mod incident_kind;
 pub mod incidents;

@@ -374,6 +374,8 @@ pub struct Load {
     /// Number of Redis clients at each node that keep changing the same two keys, with updates and transactions. Runs in
     /// which nodes may evict omit them.
     pub hot_key_clients: u16,
+    /// Reads per second of services that cache the rows of a database with fill tokens.
+    pub fills: u32,
     /// Writes per second of Redis clients with local reads, which read each key after they have written it. Runs in which
     /// nodes may evict omit them.
     pub local_reads: u32,
@@ -409,6 +411,7 @@ impl Default for Load {
             awaits_outcomes: false,
             accounts: 0,
             hot_key_clients: 0,
+            fills: 0,
             local_reads: 0,
         }
     }

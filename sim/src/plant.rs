@@ -121,6 +121,8 @@ pub enum PlantedBug {
     WatchForgotten,
     /// EXEC returns null because a watched key has changed, but executes the transaction.
     AbortedExecApplied,
+    /// A node stores the value of a fill without checking its token.
+    TokenIgnored,
     /// An owner acknowledges a flush without executing it.
     FlushForgotten,
     /// Owners omit some keys from scans.
@@ -300,6 +302,7 @@ impl PlantedBug {
             | Self::DecisionLostWithCoordinator
             | Self::DecisionReusedEarly => Invariant::Serializable,
             Self::UnconfirmedForgotten => Invariant::OutcomeKnown,
+            Self::TokenIgnored => Invariant::NoStaleFill,
             Self::FlushForgotten => Invariant::FlushFinal,
             Self::KeysLeftOut | Self::EvictionIgnored => Invariant::ScanComplete,
         }

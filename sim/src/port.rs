@@ -46,7 +46,7 @@ async fn set(
         },
         consistency: consistency(ask).into(),
         degrade: ask.degrade == Degrade::Accept,
-        explain: false,
+        ..Default::default()
     };
     let response: pb::SetResponse = call(api, ask, &request).await?;
     written(response.version, None, response.degraded, response.stored)
@@ -57,7 +57,7 @@ async fn delete(api: &CacheApi, ask: &ClientRequest) -> Result<RecordedResponse,
         key: client_request::key_name(ask.key),
         consistency: consistency(ask).into(),
         degrade: ask.degrade == Degrade::Accept,
-        explain: false,
+        ..Default::default()
     };
     let response: pb::DeleteResponse = call(api, ask, &request).await?;
     written(
@@ -89,7 +89,7 @@ async fn get(api: &CacheApi, ask: &ClientRequest) -> Result<RecordedResponse, St
         key: client_request::key_name(ask.key),
         consistency: consistency(ask).into(),
         degrade: ask.degrade == Degrade::Accept,
-        explain: false,
+        ..Default::default()
     };
     let response: pb::GetResponse = match ask.is_batched() {
         true => call_in_batch(api, ask, request).await?,
@@ -145,6 +145,7 @@ async fn update(
         }
     };
     let request = pb::UpdateRequest {
+        initial_ttl: None,
         key: client_request::key_name(ask.key),
         condition,
         change: Some(match change {
@@ -241,6 +242,7 @@ async fn call_in_batch(
     use pb::get_result::Result::{Failure, Response};
 
     let request = pb::GetManyRequest {
+        fill: None,
         keys: vec![
             format!("before-{}", ask.key),
             request.key,

@@ -11,7 +11,7 @@ use crate::{
     client_request::ClientRequest,
     cluster::Cluster,
     collections::{self, queues},
-    faults,
+    faults, fills,
     history::{self, Clocks, Consistency, Event, Floors, Header, Invariant, Promises},
     hot_keys, incidents,
     invariants::InvariantChecks,
@@ -173,6 +173,9 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
     if cluster.options().load.hot_key_clients > 0 && keyspace::is_ample(&cluster.options().topology)
     {
         working.push(begin(cluster, hot_keys::run(cluster.clone(), until)));
+    }
+    if cluster.options().load.fills > 0 {
+        working.push(begin(cluster, fills::run(cluster.clone(), until)));
     }
     if cluster.options().load.local_reads > 0 && keyspace::is_ample(&cluster.options().topology) {
         working.push(begin(cluster, local_reads::run(cluster.clone(), until)));

@@ -97,6 +97,7 @@ impl Options {
             // These clients judge their own replies, and do not know what was synced.
             (options.load.flushed, options.load.tracking_clients) = (0, 0);
             (options.load.transactions, options.load.collections) = (0, 0);
+            options.load.fills = 0;
         }
         options
     }
@@ -163,6 +164,7 @@ impl Options {
         topology.ghosts = ghosts(seed, topology.ghosts);
         (topology.inline_bytes, load.appends) = large_values(seed);
         load.flushed = flushed(seed);
+        load.fills = fills(seed);
         load.redis = redis(seed);
         load.pipelines = pipelines(seed);
         load.tracking_clients = tracking_clients(seed);
@@ -356,6 +358,12 @@ const fn pipelines(seed: u64) -> u32 {
 fn redis(seed: u64) -> u32 {
     let mut rng = option_rng(seed, *b"redis_cl");
     if rng.random_bool(0.3) { 50 } else { 0 }
+}
+
+/// Draws the rate of reads with fill tokens. It is 0 in most runs.
+pub(crate) fn fills(seed: u64) -> u32 {
+    let mut rng = option_rng(seed, *b"fills___");
+    if rng.random_bool(0.3) { 40 } else { 0 }
 }
 
 /// Draws the number of clients that keep local copies. It is 0 in most runs.

@@ -8,6 +8,7 @@ use shard_cache_node::config::Config;
 use crate::{
     fault::FaultKind,
     options::{Load, Network, Options, Topology, option_rng},
+    seed_options::fills,
     span::Span,
     updates,
 };
@@ -65,6 +66,7 @@ impl Options {
                 pipelines: 30,
                 collections: 40,
                 hot_key_clients: u16::from(option_rng(seed, *b"hot_keys").random_ratio(1, 3)),
+                fills: fills(seed),
                 updated_keys: updates::keys_for(duration),
                 tracking_clients: if rng.random_ratio(1, 3) { 4 } else { 0 },
                 transactions: if rng.random_ratio(2, 3) { 40 } else { 0 },

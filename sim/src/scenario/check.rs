@@ -180,6 +180,7 @@ fn load(load: &Load, found: &mut Errors) {
     found.within("tracking_clients", load.tracking_clients, 0..=100);
     found.within("collections", load.collections, 0..=1_000);
     found.within("queues", load.queues, 0..=1_000);
+    found.within("fills", load.fills, 0..=1_000);
     found.within("accounts", load.accounts, 0..=1_000);
     found.within("local_reads", load.local_reads, 0..=1_000);
     found.within("hot_key_clients", load.hot_key_clients, 0..=100);

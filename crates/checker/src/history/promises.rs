@@ -33,6 +33,8 @@ pub enum Guarantee {
     G12,
     /// While one node is faulty, every command at the other nodes succeeds.
     G13,
+    /// A fill stores no value that was loaded before an acknowledged write of its key.
+    G15,
     /// Requirements without a number: reads return only written values, resources are bounded, members agree, and
     /// owners change by the rules of `docs/internals/slots.md`.
     Basic,
@@ -94,11 +96,14 @@ pub enum Invariant {
     OutcomeKnown,
     /// While one node is faulty, every command at the other nodes succeeds.
     FaultMasked,
+    /// Unless it is labelled as stale, a read returns no value that was loaded before an acknowledged invalidation began. The
+    /// simulator checks this while it runs, in `sim/src/fills.rs`.
+    NoStaleFill,
 }
 
 impl Invariant {
     /// All invariants, in the order of reports.
-    pub const ALL: [Self; 20] = [
+    pub const ALL: [Self; 21] = [
         Self::NoInvention,
         Self::Durability,
         Self::Convergence,
@@ -119,6 +124,7 @@ impl Invariant {
         Self::Serializable,
         Self::OutcomeKnown,
         Self::FaultMasked,
+        Self::NoStaleFill,
     ];
 
     pub const fn guarantee(self) -> Guarantee {
@@ -133,6 +139,7 @@ impl Invariant {
             Self::NoSilentDegrade => Guarantee::G8,
             Self::Linearizable => Guarantee::G9,
             Self::FlushFinal => Guarantee::G10,
+            Self::NoStaleFill => Guarantee::G15,
             Self::ScanComplete => Guarantee::G11,
             Self::Serializable => Guarantee::G12,
             Self::FaultMasked => Guarantee::G13,
