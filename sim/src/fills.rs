@@ -161,7 +161,7 @@ impl Workload {
         let revision = lock(&self.rows)[row].revision;
         self.cluster
             .world()
-            .sleep(millis(rng, 0, LOAD_MILLIS_MAX))
+            .sleep(millis(rng, 1, LOAD_MILLIS_MAX))
             .await;
         match rng.random_range(0..10) {
             0 => {}
