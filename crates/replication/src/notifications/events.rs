@@ -167,8 +167,7 @@ impl Notifications {
             // After an absence, the newest write may hide an earlier one. Another owner then reports a true expiry.
             (End::Expired(at) | End::FieldsExpired(at), Some(newer)) => {
                 newer.stamp.millis() < at
-                    || value.is_replicated
-                        && (self.state().absences).was_absent(self.context.own, value.version, at)
+                    || value.is_replicated && self.was_absent(value.version, at)
             }
             (End::Evicted, _) | (_, None) => false,
         };
@@ -176,6 +175,15 @@ impl Notifications {
             let events = events_of(value.end).iter().copied();
             self.publish_revision(&value.key, Some(Revision::ended(value.version)), events);
         }
+    }
+
+    fn was_absent(&self, version: Version, expiry: u64) -> bool {
+        let state = &mut *self.state();
+        // After a stall, the read of a key can finish before the periodic checks run.
+        if let Some(stall) = self.stall(state, self.context.clock.monotonic()) {
+            self.check_absences(state, Some(stall));
+        }
+        state.absences.was_absent(self.context.own, version, expiry)
     }
 
     /// Closes the subscribers of an expiry that no quorum has confirmed.

@@ -47,7 +47,7 @@ pub(super) struct Absences {
 impl Absences {
     pub(super) fn note(&mut self, node: NodeId, from: u64, until: u64) {
         let period = self.nodes.entry(node).or_insert(Period { from, until });
-        period.until = until;
+        (period.from, period.until) = (period.from.min(from), until);
     }
 
     pub(super) const fn note_reconfiguration(&mut self, now: u64) {

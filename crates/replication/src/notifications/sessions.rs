@@ -37,6 +37,8 @@ const TICK: Duration = Duration::from_millis(100);
 /// A node calls each peer at which it has watches at least this often, to learn whether the peer has lost them. A node with
 /// subscribers calls all peers.
 const HEARTBEAT: Duration = Duration::from_millis(500);
+/// After a longer stall, a node may have missed writes, however long its peers wait for receipts.
+const STALL_MAX: Duration = Duration::from_millis(500);
 /// Pause after a failed call.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Longest pause between calls to a peer that is down.
@@ -57,18 +59,24 @@ impl Notifications {
     /// Detects lost peers and changed owners, as long as the node runs.
     pub async fn run(self: Arc<Self>) {
         loop {
-            let began = self.context.clock.monotonic();
             self.context.clock.tick(TICK).await;
-            let waited = self.context.clock.monotonic().saturating_sub(began);
-            let has_stalled = waited > self.settings.peer_wait.max(TICK * 2);
             self.check_skipped_ends();
             let state = &mut *self.state();
-            self.check_publishers(state, has_stalled);
-            self.check_absences(state, has_stalled.then_some(waited));
+            let now = self.context.clock.monotonic();
+            let stall = self.stall(state, now);
+            state.checked_at = now;
+            self.check_publishers(state, stall > Some(self.settings.peer_wait));
+            self.check_absences(state, stall);
             self.check_peers(state);
             self.check_watches(state);
             self.check_barriers(state);
         }
+    }
+
+    /// For how long this node was stalled since the last periodic checks, if it was.
+    pub(super) fn stall(&self, state: &State, now: Monotonic) -> Option<Duration> {
+        let waited = now.saturating_sub(state.checked_at);
+        (waited > self.settings.peer_wait.clamp(TICK * 2, STALL_MAX)).then_some(waited)
     }
 
     fn check_peers(&self, state: &mut State) {

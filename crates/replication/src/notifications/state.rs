@@ -33,6 +33,8 @@ pub(super) struct State {
     pub(super) sessions: u64,
     /// When this process started.
     pub(super) started: Monotonic,
+    /// When the periodic checks have last run.
+    pub(super) checked_at: Monotonic,
     /// When this node has last published a message.
     pub(super) last_published: Option<Monotonic>,
     /// When this node last had no subscribers.
@@ -60,6 +62,7 @@ impl State {
             boot: context.process.load(Ordering::Acquire),
             sessions: 0,
             started: context.clock.monotonic(),
+            checked_at: context.clock.monotonic(),
             last_published: None,
             unsubscribed_at: context.clock.monotonic(),
             events_stamp: 0,
