@@ -506,7 +506,8 @@ impl Client {
 
     /// Executes a call on keys. By default, the call goes to the connected node. With [`Routing::Owners`], this method
     /// chooses the node. If that node is unreachable or unavailable, the call was certainly not applied. The method
-    /// then retries once at another node, provided that at least half of the timeout is left.
+    /// then retries once at another node, provided that at least half of the timeout is left. Without routing, it repeats
+    /// only a call that a closing connection has not processed.
     pub(crate) async fn call<M: Clone, T>(
         &self,
         subject: CallTarget<'_>,
@@ -515,13 +516,20 @@ impl Client {
         send: impl AsyncFn(Cache, Request<M>) -> Result<Response<T>, Status>,
     ) -> Result<T, (ClientError, Option<Box<Explain>>)> {
         let timeout = options.timeout.unwrap_or(self.timeout);
+        let budget = Budget::start(timeout);
         let Some(owners) = &self.owners else {
-            let answer = self.call_at(&self.node, subject, message, timeout, &send);
-            return answer.await;
+            let answer = self
+                .call_at(&self.node, subject, message.clone(), timeout, &send)
+                .await;
+            return match &answer {
+                Err((error, _)) if error.is_unprocessed() && budget.left() >= timeout / 2 => {
+                    Box::pin(self.call_at(&self.node, subject, message, budget.left(), &send)).await
+                }
+                _ => answer,
+            };
         };
         let node = owners.choose(subject.key, None);
         let node = node.unwrap_or_else(|| Arc::clone(&self.node));
-        let budget = Budget::start(timeout);
         let answer = self.call_at(&node, subject, message.clone(), timeout, &send);
         let answer = answer.await;
         let Err((error, _)) = &answer else {

@@ -17,6 +17,7 @@ const UNPROCESSED: [&str; 3] = [
     "stream error received: refused stream",
     "connection error received: ",
 ];
+const UNPROCESSED_REASON: &str = "unprocessed";
 /// Start of tonic's error message for a response above the size limit.
 const TOO_LARGE: &str = "Error, decoded message length too large";
 /// The reason that a node gives if the owners of a key have no room for a write.
@@ -192,6 +193,10 @@ impl ClientError {
         }
     }
 
+    pub(crate) fn is_unprocessed(&self) -> bool {
+        matches!(self, Self::Unavailable { reason, .. } if reason == UNPROCESSED_REASON)
+    }
+
     pub(crate) const fn bad_answer(message: &'static str) -> Self {
         Self::BadAnswer { message }
     }
@@ -277,7 +282,7 @@ impl ClientError {
             let message = error.to_string();
             if UNPROCESSED.iter().any(|start| message.starts_with(start)) {
                 return Self::Unavailable {
-                    reason: "unprocessed".to_owned(),
+                    reason: UNPROCESSED_REASON.to_owned(),
                     message: innermost(error),
                 };
             }

@@ -83,8 +83,11 @@ async fn write(client: &Client) -> ClientError {
 async fn a_call_on_a_refused_stream_was_not_applied() {
     let (mut stream, client) = connected(&[]).await;
     let server = async {
-        let id = request(&mut stream).await;
-        send(&mut stream, RST_STREAM, id, &REFUSED_STREAM.to_be_bytes()).await;
+        // The client repeats the call once.
+        for _ in 0..2 {
+            let id = request(&mut stream).await;
+            send(&mut stream, RST_STREAM, id, &REFUSED_STREAM.to_be_bytes()).await;
+        }
     };
     let (error, ()) = tokio::join!(write(&client), server);
     assert_eq!(error.outcome(), Outcome::NotApplied, "{error:?}");
