@@ -1,5 +1,6 @@
 #!/usr/bin/env bash
-# Undo all faults that the other scripts have injected. Has no effect on healthy nodes.
+# Undo all faults that the other scripts have injected. Has no effect on healthy nodes. To remove the nodes that
+# chaos/scale.sh has added, run `chaos/scale.sh 3`.
 #
 # chaos/heal.sh [NODE...] [--project NAME]
 #

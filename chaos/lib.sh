@@ -291,7 +291,7 @@ finish() {
     trap '' INT TERM HUP PIPE
     echo "chaos: off: $what" 2>/dev/null || true
     [ -z "$sleeper" ] || kill "$sleeper" 2>/dev/null || true
-    undo || fail "could not undo: $what; try chaos/heal.sh --project $project"
+    undo || fail "could not undo: $what; try ${undo_command:-chaos/heal.sh} --project $project"
     exit "$1"
 }
 
@@ -311,7 +311,7 @@ end_job() {
     fi
 }
 
-# Reports that the fault is active. Then keeps it for the given time, or until chaos/heal.sh if no time is given.
+# Reports that the fault is active. Then keeps it for the given time, or until it is undone if no time is given.
 hold() {
     echo "chaos: on: $what"
     if [ -n "$1" ]; then
@@ -319,5 +319,5 @@ hold() {
         exit 0
     fi
     trap - EXIT HUP INT PIPE TERM
-    echo "to undo it, run: chaos/heal.sh --project $project"
+    echo "to undo it, run: ${undo_command:-chaos/heal.sh} --project $project"
 }

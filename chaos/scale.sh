@@ -57,6 +57,8 @@ if [ "$to" = 3 ]; then
     exit
 fi
 what="five nodes instead of three"
+# shellcheck disable=SC2034 # lib.sh prints it
+undo_command='chaos/scale.sh 3'
 set_traps
 uninterrupted "${compose[@]}" --project-name "$project" "${files[@]}" up --detach --no-build --no-recreate \
     shardcache-node4 shardcache-node5 >/dev/null 2>&1
