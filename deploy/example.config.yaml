@@ -410,13 +410,25 @@ telemetry:
   # Format of log lines: auto (pretty on a terminal, json otherwise), pretty or
   # json.
   log_format: auto
-  # Traces of requests across nodes, exported as OTLP over gRPC. OTEL_*
-  # environment variables override the values of this section in a file.
+  # Traces of requests across nodes, exported with OTLP. OTEL_* environment
+  # variables override the values of this section in a file.
   traces:
     # Whether the node exports traces if endpoint is set.
     enabled: true
-    # http URL of the collector. TLS is not supported. Not set: no traces.
+    # http or https URL of the collector. With http/protobuf, the path defaults
+    # to /v1/traces. Not set: no traces.
     # endpoint: http://127.0.0.1:4317
+    # Protocol of the collector: grpc (usually port 4317) or http/protobuf
+    # (usually port 4318).
+    protocol: grpc
+    # PEM file with the CA that issued the certificate of an https collector.
+    # Not set: the public CAs.
+    # ca_file: /etc/shard-cache/collector-ca.pem
+    # PEM file with a client certificate, if the collector requires one.
+    # certificate_file: /etc/shard-cache/collector-client.pem
+    # PEM file with the private key of certificate_file. Not set: the key is in
+    # certificate_file.
+    # key_file: /etc/shard-cache/collector-client.key
     # Which requests are traced: always_on, always_off or traceidratio (the
     # share that the field ratio sets). With the prefix parentbased_, the node
     # follows the client's decision if the client has already decided.

@@ -69,7 +69,7 @@ pacer: clock
 background: clock overload
 overload: clock
 profiles: workers
-telemetry: clock config
+telemetry: clock config security
 security: clock config pacer
 
 # replication

@@ -7,7 +7,7 @@ use rand::Rng as _;
 
 use crate::{
     clock::{Clock, Entropy},
-    config::{Config, TracesConfig, TracesSampler},
+    config::{Config, TracesConfig, TracesSampler, redact_url},
     telemetry::{
         Metrics,
         traces::{Exporter, ExporterSettings, KeyValue, Sampler, SpanQueue, Tracer},
@@ -33,7 +33,10 @@ impl Traces {
     ) -> Self {
         let traces = &config.telemetry.traces;
         let sampler = sampler(traces);
-        let (Some(endpoint), true) = (&traces.endpoint, traces.enabled && !sampler.is_off()) else {
+        let Some(url) = traces.url().filter(|_| !sampler.is_off()) else {
+            tracing::info!(
+                "traces are off: to export them, set OTEL_EXPORTER_OTLP_ENDPOINT and a sampler other than always_off"
+            );
             return Self::off();
         };
         let queue = Arc::new(SpanQueue::new(
@@ -41,17 +44,19 @@ impl Traces {
             traces.batch_spans_max,
             metrics.otel_spans_dropped.clone(),
         ));
+        let endpoint = redact_url(&url);
         let settings = ExporterSettings {
-            endpoint: endpoint.clone(),
-            flush_interval: traces.flush_interval,
-            export_timeout: traces.export_timeout,
+            url,
+            traces: traces.clone(),
             resource: resource(config, name),
         };
         match Exporter::start(settings, Arc::clone(&queue), Arc::clone(clock)) {
             Ok(exporter) => {
+                let protocol = traces.protocol.as_str();
+                tracing::info!(endpoint, protocol, "exporting traces of {sampler}");
                 let seed = entropy.stream("trace ids").next_u64();
                 Self {
-                    tracer: Tracer::new(sampler, seed, Arc::clone(clock), queue),
+                    tracer: Tracer::new(name, sampler, seed, Arc::clone(clock), queue),
                     exporter: Some(exporter),
                 }
             }

@@ -116,6 +116,8 @@ fn check_tree(spans: &[Span], server: &str, quorum: &str, replica: &str) -> BTre
         assert!(responses.next().is_none(), "one span per operation");
         assert!(response.is(replica, SpanKind::Server), "{response:?}");
         assert_eq!(response.node, peer);
+        assert_eq!(asked.span.name, format!("{replica} {peer}"));
+        assert_eq!(response.span.name, format!("{replica} at {peer}"));
         assert!(owners.insert(peer), "an owner is asked once");
     }
     assert_eq!(spans.len(), 2 + 2 * owners.len(), "{spans:?}");

@@ -373,6 +373,7 @@ mod tests {
         for valid in [
             "http://127.0.0.1:4317",
             "http://collector",
+            "https://collector/otlp",
             "http://[::1]:4317/",
         ] {
             assert!(is_valid(valid), "{valid}");
@@ -380,7 +381,7 @@ mod tests {
         for invalid in [
             "",
             "collector:4317",
-            "https://collector",
+            "grpc://collector",
             "http://",
             "/v1/traces",
         ] {

@@ -9,7 +9,7 @@ use shard_cache_core::key;
 
 use super::{
     advertise::Advertise,
-    bind, credentials, forms, lists, machine, rules,
+    bind, collector_url, credentials, forms, lists, machine, rules,
     sections_macro::{Section, Setting, Violation, sections},
     units,
 };
@@ -602,7 +602,7 @@ sections! {
         #[flag = "log-format"]
         #[serde(deserialize_with = "forms::keyword")]
         pub log_format: LogFormat = LogFormat::Auto,
-        /// Traces of requests across nodes, exported as OTLP over gRPC. OTEL_* environment variables override the
+        /// Traces of requests across nodes, exported with OTLP. OTEL_* environment variables override the
         /// values of this section in a file.
         pub traces { TracesConfig },
     }
@@ -611,10 +611,25 @@ sections! {
         /// Whether the node exports traces if endpoint is set.
         #[serde(deserialize_with = "forms::boolean")]
         pub enabled: bool = true,
-        /// http URL of the collector. TLS is not supported. Not set: no traces.
+        /// http or https URL of the collector. With http/protobuf, the path defaults to /v1/traces. Not set: no traces.
         #[sample = "http://127.0.0.1:4317"]
         #[check(rules::otlp_endpoint)]
         pub endpoint: Option<String> = None,
+        /// Protocol of the collector: grpc (usually port 4317) or http/protobuf (usually port 4318).
+        #[serde(deserialize_with = "forms::keyword")]
+        pub protocol: TracesProtocol = TracesProtocol::Grpc,
+        /// PEM file with the CA that issued the certificate of an https collector. Not set: the public CAs.
+        #[sample = "/etc/shard-cache/collector-ca.pem"]
+        #[check(rules::not_empty)]
+        pub ca_file: Option<PathBuf> = None,
+        /// PEM file with a client certificate, if the collector requires one.
+        #[sample = "/etc/shard-cache/collector-client.pem"]
+        #[check(rules::not_empty)]
+        pub certificate_file: Option<PathBuf> = None,
+        /// PEM file with the private key of certificate_file. Not set: the key is in certificate_file.
+        #[sample = "/etc/shard-cache/collector-client.key"]
+        #[check(rules::not_empty)]
+        pub key_file: Option<PathBuf> = None,
         /// Which requests are traced: always_on, always_off or traceidratio (the share that the field ratio sets).
         /// With the prefix parentbased_, the node follows the client's decision if the client has already decided.
         #[serde(deserialize_with = "forms::keyword")]
@@ -814,6 +829,17 @@ impl ClusterConfig {
 }
 
 impl TracesConfig {
+    /// The URL that receives the spans. `None` if traces are off.
+    pub fn url(&self) -> Option<String> {
+        let endpoint = self.endpoint.as_ref().filter(|_| self.enabled)?;
+        Some(match self.protocol {
+            TracesProtocol::HttpProtobuf if !collector_url::has_path(endpoint) => {
+                collector_url::of_traces(endpoint)
+            }
+            TracesProtocol::HttpProtobuf | TracesProtocol::Grpc => endpoint.clone(),
+        })
+    }
+
     /// Names and percent-decoded values of the resource attributes. It skips malformed ones, which `check` rejects.
     pub fn attributes(&self) -> impl Iterator<Item = (&str, String)> {
         self.resource_attributes.iter().filter_map(|attribute| {
@@ -968,6 +994,38 @@ pub enum SyncPolicy {
     Second,
     /// Before it replies. Concurrent requests share a sync.
     Batch,
+}
+
+/// How spans are exported. The names are those of `OTEL_EXPORTER_OTLP_PROTOCOL`.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+pub enum TracesProtocol {
+    #[serde(rename = "grpc")]
+    Grpc,
+    #[serde(rename = "http/protobuf")]
+    HttpProtobuf,
+}
+
+impl TracesProtocol {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Grpc => "grpc",
+            Self::HttpProtobuf => "http/protobuf",
+        }
+    }
+
+    /// What to change if the collector's port speaks the other protocol.
+    pub const fn remedy(self) -> &'static str {
+        match self {
+            Self::Grpc => {
+                "use the collector's gRPC port (usually 4317), or set OTEL_EXPORTER_OTLP_PROTOCOL (telemetry.traces.protocol) \
+                 to http/protobuf"
+            }
+            Self::HttpProtobuf => {
+                "use the collector's HTTP port (usually 4318), or set OTEL_EXPORTER_OTLP_PROTOCOL (telemetry.traces.protocol) \
+                 to grpc"
+            }
+        }
+    }
 }
 
 /// Which requests are traced. The names are those of `OTEL_TRACES_SAMPLER`.

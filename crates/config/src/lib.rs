@@ -16,6 +16,7 @@ mod advertise;
 mod bind;
 mod characters;
 mod check;
+mod collector_url;
 mod credentials;
 mod durations;
 pub mod environment;
@@ -53,7 +54,7 @@ pub use fields::{
     HedgingConfig, HintsConfig, HttpConfig, Isolation, KeyHash, LimitsConfig, LinkKind, LogFormat,
     LogLevel, NodeConfig, OnLoss, OnStop, PeerConfig, PersistenceConfig, Policy, QuorumConfig,
     Reads, RepairConfig, SecurityConfig, SecurityMode, ServerConfig, SyncPolicy, TelemetryConfig,
-    TombstonesConfig, TracesConfig, TracesSampler,
+    TombstonesConfig, TracesConfig, TracesProtocol, TracesSampler,
 };
 pub use forms::parse_boolean;
 pub use load::{Loaded, Sources, load, load_system, of_text};

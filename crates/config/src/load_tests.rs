@@ -529,9 +529,10 @@ fn unusable_opentelemetry_variables_are_ignored_with_a_warning() {
         ("OTEL_TRACES_EXPORTER", "zipkin", "otlp or none"),
         (
             "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
-            "https://collector",
-            "TLS is not supported",
+            "grpc://collector",
+            "not an http or https URL",
         ),
+        ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/json", "http/protobuf"),
         ("OTEL_RESOURCE_ATTRIBUTES", "team", "name=value"),
     ] {
         let loaded = load_text("", &[(name, text)], &[]).unwrap_or_else(|error| panic!("{error}"));
@@ -564,9 +565,51 @@ fn unusable_opentelemetry_variables_do_not_affect_the_others() {
     let specific = ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "collector:4317");
     let endpoint = traces(&[generic, specific]).endpoint;
     assert_eq!(endpoint.as_deref(), Some("http://collector:4317"));
-    let protocol = |spoken| traces(&[generic, ("OTEL_EXPORTER_OTLP_PROTOCOL", spoken)]).endpoint;
-    assert_eq!(protocol("http/protobuf"), None);
-    assert_eq!(protocol("GRPC"), endpoint);
+}
+
+#[test]
+fn only_the_general_endpoint_variable_is_a_base_url() {
+    let (general, specific) = (
+        "OTEL_EXPORTER_OTLP_ENDPOINT",
+        "OTEL_EXPORTER_OTLP_TRACES_ENDPOINT",
+    );
+    for (name, given, protocol, url) in [
+        (general, "http://c:4317", "GRPC", "http://c:4317"),
+        (
+            general,
+            "http://c:4318",
+            "http/protobuf",
+            "http://c:4318/v1/traces",
+        ),
+        (
+            general,
+            "https://c/?key=1",
+            "http/protobuf",
+            "https://c/v1/traces?key=1",
+        ),
+        (
+            general,
+            "https://c/otlp/",
+            "http/protobuf",
+            "https://c/otlp/v1/traces",
+        ),
+        (
+            general,
+            "https://c/v1/traces",
+            "http/protobuf",
+            "https://c/v1/traces",
+        ),
+        (
+            specific,
+            "https://c/v2/spans",
+            "http/protobuf",
+            "https://c/v2/spans",
+        ),
+    ] {
+        let variables = [(name, given), ("OTEL_EXPORTER_OTLP_PROTOCOL", protocol)];
+        let loaded = load_text("", &variables, &[]).unwrap_or_else(|error| panic!("{error}"));
+        assert_eq!(loaded.config.telemetry.traces.url().as_deref(), Some(url));
+    }
 }
 
 #[test]

@@ -7,17 +7,20 @@
 use std::collections::BTreeMap;
 
 use super::{
+    collector_url as url,
     credentials::redact_field,
     fields::Config,
     overrides::{EnvironmentValues, variable_override, variable_problem, with_override},
 };
 
-use Conversion::{Millis, Text};
+use Conversion::{BaseUrl, Millis, Text};
 
 /// How to convert a variable's value to that of the field.
 #[derive(Clone, Copy)]
 enum Conversion {
     Text,
+    /// A URL for all signals, below which traces have a path of their own.
+    BaseUrl,
     Millis,
     /// If the variable equals `off`, traces are disabled. If it equals `on`, nothing changes, so that one variable
     /// cannot enable traces that another variable has disabled.
@@ -33,8 +36,24 @@ enum Conversion {
 const VARIABLES: &[(&str, &str, Conversion)] = &[
     ("OTEL_TRACES_EXPORTER", "enabled", EXPORTER_NAME),
     ("OTEL_SDK_DISABLED", "enabled", DISABLED),
-    ("OTEL_EXPORTER_OTLP_ENDPOINT", "endpoint", Text),
+    ("OTEL_EXPORTER_OTLP_ENDPOINT", "endpoint", BaseUrl),
     ("OTEL_EXPORTER_OTLP_TRACES_ENDPOINT", "endpoint", Text),
+    ("OTEL_EXPORTER_OTLP_PROTOCOL", "protocol", Text),
+    ("OTEL_EXPORTER_OTLP_TRACES_PROTOCOL", "protocol", Text),
+    ("OTEL_EXPORTER_OTLP_CERTIFICATE", "ca_file", Text),
+    ("OTEL_EXPORTER_OTLP_TRACES_CERTIFICATE", "ca_file", Text),
+    (
+        "OTEL_EXPORTER_OTLP_CLIENT_CERTIFICATE",
+        "certificate_file",
+        Text,
+    ),
+    (
+        "OTEL_EXPORTER_OTLP_TRACES_CLIENT_CERTIFICATE",
+        "certificate_file",
+        Text,
+    ),
+    ("OTEL_EXPORTER_OTLP_CLIENT_KEY", "key_file", Text),
+    ("OTEL_EXPORTER_OTLP_TRACES_CLIENT_KEY", "key_file", Text),
     ("OTEL_TRACES_SAMPLER", "sampler", Text),
     ("OTEL_TRACES_SAMPLER_ARG", "ratio", Text),
     ("OTEL_SERVICE_NAME", "service_name", Text),
@@ -64,13 +83,6 @@ const DISABLED: Conversion = Conversion::Switch {
     expected: "true or false",
 };
 
-/// The only protocol of the exporter.
-const PROTOCOL: &str = "grpc";
-const PROTOCOL_VARIABLES: [&str; 2] = [
-    "OTEL_EXPORTER_OTLP_TRACES_PROTOCOL",
-    "OTEL_EXPORTER_OTLP_PROTOCOL",
-];
-
 /// Converts the OpenTelemetry variables to overrides. Each is validated together with `base`, which has the values of
 /// the file.
 ///
@@ -86,13 +98,9 @@ pub(super) fn of_environment(
         Conversion::Switch { off, .. } => {
             given(name).is_some_and(|text| text.eq_ignore_ascii_case(off))
         }
-        Conversion::Text | Conversion::Millis => false,
+        Text | BaseUrl | Millis => false,
     };
     let switched_off = VARIABLES.iter().any(is_off);
-    let protocol = PROTOCOL_VARIABLES
-        .iter()
-        .find_map(|name| Some((name, given(name)?)))
-        .filter(|(_, text)| !text.eq_ignore_ascii_case(PROTOCOL));
     let mut config = base.clone();
     let mut values = EnvironmentValues::default();
     for &(name, field, form) in VARIABLES {
@@ -101,13 +109,6 @@ pub(super) fn of_environment(
         };
         let path = format!("telemetry.traces.{field}");
         let shown = redact_field(&path, text);
-        if let (Some((protocol, configured)), "endpoint") = (protocol, field) {
-            let message = format!(
-                "`{shown}` is ignored: {protocol} is `{configured}`, and nodes support only {PROTOCOL} (usually port 4317)"
-            );
-            values.ignored.push(variable_problem(name, message));
-            continue;
-        }
         let value = match form.read(text) {
             Ok(None) => continue,
             Ok(Some(text)) => Ok(variable_override(name, path, &text)),
@@ -142,7 +143,8 @@ impl Conversion {
     fn read(self, text: &str) -> Result<Option<String>, &'static str> {
         let lower = text.to_ascii_lowercase();
         match (self, lower.as_str()) {
-            (Self::Text, _) => Ok(Some(text.to_owned())),
+            (Self::BaseUrl, _) if url::has_path(text) => Ok(Some(url::of_traces(text))),
+            (Self::Text | Self::BaseUrl, _) => Ok(Some(text.to_owned())),
             (Self::Millis, _) if text.bytes().all(|byte| byte.is_ascii_digit()) => {
                 Ok(Some(format!("{text}ms")))
             }

@@ -1,6 +1,10 @@
 //! Rules for single fields. Each returns an error message with the accepted values if the value is invalid.
 
-use std::{ffi::OsStr, net::IpAddr, time::Duration};
+use std::{
+    ffi::OsStr,
+    net::{IpAddr, Ipv6Addr},
+    time::Duration,
+};
 
 use shard_cache_membership::record::{NAME_BYTES_MAX, ZONE_BYTES_MAX};
 
@@ -94,8 +98,17 @@ pub(super) fn seeds(seeds: &[String]) -> Vec<String> {
         )
     });
     let invalid = seeds.iter().filter(|seed| !is_host_and_port(seed));
-    let invalid = invalid
-        .map(|seed| format!("`{seed}` is not a host:port, such as node1:7946 or [::1]:7946"));
+    let invalid = invalid.map(|seed| match seed.parse::<Advertise>() {
+        Ok(Advertise { port: None, .. }) => {
+            let host = seed
+                .parse::<Ipv6Addr>()
+                .map_or(seed.clone(), |ip| format!("[{ip}]"));
+            format!(
+                "`{seed}` has no port: add the gossip port of that node, by default {host}:7946"
+            )
+        }
+        _ => format!("`{seed}` is not a host:port, such as node1:7946 or [::1]:7946"),
+    });
     too_many.into_iter().chain(invalid).collect()
 }
 
@@ -167,11 +180,12 @@ pub(super) fn otlp_endpoint(endpoint: &Option<String>) -> Option<String> {
     let endpoint = endpoint.as_ref()?;
     let is_collector = endpoint.parse::<http::Uri>().is_ok_and(|uri| {
         let has_host = uri.host().is_some_and(|host| !host.is_empty());
-        uri.scheme_str() == Some("http") && has_host
+        matches!(uri.scheme_str(), Some("http" | "https")) && has_host
     });
     (!is_collector).then(|| {
         format!(
-            "`{}` is not an http URL, such as http://127.0.0.1:4317. TLS is not supported: use a collector on the same machine", redact_url(endpoint)
+            "`{}` is not an http or https URL, such as http://127.0.0.1:4317",
+            redact_url(endpoint)
         )
     })
 }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{
     durations::format_duration,
-    fields::{Config, OnStop},
+    fields::{Config, OnStop, TracesProtocol},
     machine,
     units::format_size,
 };
@@ -31,6 +31,7 @@ fn warnings(config: &Config, memory_bytes: u64, is_pod: bool) -> Vec<String> {
         grace(config).or_else(|| grace_for_handoff(config)),
         anonymous_clients(config),
         missing_seed(config, is_pod),
+        collector_port(config),
     ]
     .into_iter()
     .flatten()
@@ -62,6 +63,20 @@ fn missing_seed(config: &Config, is_pod: bool) -> Option<String> {
             config.server.gossip.port
         )
     })
+}
+
+fn collector_port(config: &Config) -> Option<String> {
+    let traces = &config.telemetry.traces;
+    let port = traces.url()?.parse::<http::Uri>().ok()?.port_u16()?;
+    let other = match (traces.protocol, port) {
+        (TracesProtocol::Grpc, 4318) => "HTTP",
+        (TracesProtocol::HttpProtobuf, 4317) => "gRPC",
+        _ => return None,
+    };
+    let (protocol, remedy) = (traces.protocol.as_str(), traces.protocol.remedy());
+    Some(format!(
+        "traces are sent with {protocol} to port {port}, where collectors usually expect {other}: {remedy}"
+    ))
 }
 
 fn memory(config: &Config, allowed: u64) -> Option<String> {

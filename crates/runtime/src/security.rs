@@ -5,6 +5,7 @@
 
 mod access;
 mod bytes;
+mod outgoing;
 mod peers;
 mod ports;
 mod secret;
@@ -20,6 +21,8 @@ use std::{
 
 use thiserror::Error;
 
+pub(crate) use self::outgoing::client_config;
+pub use self::outgoing::public_authorities;
 pub use self::peers::AcceptError;
 pub use self::tls::provider;
 use self::{access::AccountSettings, peers::PeerSettings, ports::PortSettings};

@@ -1,4 +1,4 @@
-//! A trace collector (OTLP over gRPC) in the test's process. It keeps all spans. Tests can make it hang, or report
+//! A trace collector (OTLP over gRPC and HTTP) in the test's process. It keeps all spans. Tests can make it hang, or report
 //! spans as rejected. Dropping the collector closes its port.
 
 use std::{
@@ -9,6 +9,9 @@ use std::{
     },
 };
 
+use axum::routing::post;
+use bytes::Bytes;
+use http::{Extensions, HeaderMap};
 use opentelemetry_proto::tonic::{
     collector::trace::v1::{
         ExportTracePartialSuccess, ExportTraceServiceRequest, ExportTraceServiceResponse,
@@ -17,12 +20,13 @@ use opentelemetry_proto::tonic::{
     common::v1::{KeyValue, any_value},
     trace::v1::{self, span::SpanKind, status::StatusCode},
 };
+use prost::Message as _;
 use tokio::{
     net::TcpListener,
     runtime::{Builder, Runtime},
 };
 use tokio_stream::wrappers::TcpListenerStream;
-use tonic::{Request, Response, Status, metadata::MetadataMap, transport::Server};
+use tonic::{Request, Response, Status, metadata::MetadataMap, service::Routes, transport::Server};
 
 /// An exported span.
 #[derive(Clone, Debug)]
@@ -50,8 +54,15 @@ impl Span {
         hex(&self.span.parent_span_id)
     }
 
+    /// Ignores the name of a node at the end of the span's name.
     pub(crate) fn is(&self, name: &str, kind: SpanKind) -> bool {
-        self.span.name == name && self.span.kind() == kind
+        self.span
+            .name
+            .split(" n")
+            .next()
+            .map(|it| it.trim_end_matches(" at"))
+            == Some(name)
+            && self.span.kind() == kind
     }
 
     /// The message of its error status. `None` if it has not failed.
@@ -161,10 +172,27 @@ impl Collector {
         let listener = listening.await.expect("no panic").expect("a free port");
         let address = listener.local_addr().expect("an address");
         let kept = CollectorState::default();
-        let service = TraceServiceServer::new(kept.clone());
+        let state = kept.clone();
+        let over_http = post(async move |headers: HeaderMap, body: Bytes| {
+            let message = ExportTraceServiceRequest::decode(body).expect("an export");
+            let request = Request::from_parts(
+                MetadataMap::from_headers(headers),
+                Extensions::new(),
+                message,
+            );
+            state
+                .export(request)
+                .await
+                .expect("accepted")
+                .into_inner()
+                .encode_to_vec()
+        });
+        let routes = Routes::new(TraceServiceServer::new(kept.clone())).into_axum_router();
+        let routes = routes.route("/otlp/v1/traces", over_http);
         let serving = async move {
             let serving = Server::builder()
-                .add_service(service)
+                .accept_http1(true)
+                .add_routes(routes.into())
                 .serve_with_incoming(TcpListenerStream::new(listener));
             serving.await.expect("the collector serves");
         };

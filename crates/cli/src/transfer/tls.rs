@@ -44,19 +44,20 @@ fn certificates(pem: &[u8]) -> Result<Vec<CertificateDer<'static>>, String> {
 }
 
 impl Tls {
-    /// `authorities` and `identity` are in PEM format. `identity` is empty without a client certificate.
+    /// `authorities` and `identity` are in PEM format. Without `authorities`, the public CAs apply. `identity` is
+    /// empty without a client certificate.
     pub(super) fn new<'a>(
         verification: Verification,
         hosts: impl Iterator<Item = &'a str>,
-        authorities: &[u8],
+        authorities: Option<&[u8]>,
         identity: &[u8],
     ) -> Result<Self, String> {
-        let (provider, authorities, mut roots) = (
-            crate::security::provider(),
-            certificates(authorities)?,
-            RootCertStore::empty(),
-        );
-        if authorities.is_empty() && verification != Verification::None {
+        let provider = crate::security::provider();
+        let (authorities, mut roots) = match authorities {
+            Some(pem) => (certificates(pem)?, RootCertStore::empty()),
+            None => (Vec::new(), crate::security::public_authorities()),
+        };
+        if authorities.is_empty() && roots.is_empty() && verification != Verification::None {
             return Err("found no CA certificate in PEM format".to_owned());
         }
         roots.add_parsable_certificates(authorities.iter().cloned());

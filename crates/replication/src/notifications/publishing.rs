@@ -197,6 +197,7 @@ impl Notifications {
         let span = trace.filter(|it| it.admit_part()).map(|scope| {
             let name = context.map.names.of(&context.view.borrow(), peer.node);
             let mut span = scope.child("peer.publish", SpanKind::Client);
+            span.extend_name(&name);
             span.note([KeyValue::new("shard_cache.peer.name", name)]);
             span
         });

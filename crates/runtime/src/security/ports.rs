@@ -74,8 +74,7 @@ impl PortSettings {
             }
             None => (Vec::new(), Arc::new(NoClientAuth) as Arc<_>, expires),
         };
-        let key = PrivateKeyDer::from_pem_slice(&read(key_file)?)
-            .map_err(|error| malformed(key_file, "private key", error.to_string()))?;
+        let key = private_key(key_file)?;
         let mut server = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&TLS13, &TLS12])
             .expect("the provider has suites of both versions")
@@ -178,7 +177,9 @@ fn verifier(
 }
 
 /// Reads the certificates of a PEM file, at least one, and their earliest expiry.
-fn certificates(file: &Path) -> Result<(Vec<CertificateDer<'static>>, Duration), SecurityError> {
+pub(super) fn certificates(
+    file: &Path,
+) -> Result<(Vec<CertificateDer<'static>>, Duration), SecurityError> {
     let malformed = |problem: String| malformed(file, "certificate", problem);
     let all: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&read(file)?).collect();
     let all = all.map_err(|error| malformed(error.to_string()))?;
@@ -188,6 +189,11 @@ fn certificates(file: &Path) -> Result<(Vec<CertificateDer<'static>>, Duration),
         Some(first) => Ok((all, first)),
         None => Err(malformed("the file contains none".to_owned())),
     }
+}
+
+pub(super) fn private_key(file: &Path) -> Result<PrivateKeyDer<'static>, SecurityError> {
+    PrivateKeyDer::from_pem_slice(&read(file)?)
+        .map_err(|error| malformed(file, "private key", error.to_string()))
 }
 
 fn malformed(file: &Path, wanted: &str, problem: String) -> SecurityError {

@@ -250,6 +250,8 @@ labels! {
         Room = "room",
         /// The limit on connections from one address was reached, and this one had been idle longest.
         Address = "address",
+        /// A node has joined or returned, and the client was asked to reconnect.
+        Rebalance = "rebalance",
         /// Too many TLS handshakes were queued to complete this one in time.
         Handshakes = "handshakes",
         /// The header of a request did not arrive completely in time.

@@ -88,7 +88,7 @@ metrics! {
     /// Open client connections. Also counts each connection to the port for other nodes until a node has identified
     /// itself on it.
     connections: Gauge,
-    /// Client connections that the node closed because of a timeout, a limit or CLIENT KILL.
+    /// Client connections that the node closed because of a timeout, a limit or CLIENT KILL, or to rebalance them.
     connections_ended: Handles<ConnectionEnd, Counter>,
     /// Client requests and connections that this node rejected for missing credentials or permissions. The reason
     /// tolerated counts those that it accepted, because it does not require credentials yet.

@@ -57,6 +57,8 @@ pub struct Tracer(Option<Arc<Recorder>>);
 
 /// The state of a tracer that is on.
 struct Recorder {
+    /// The name of this node.
+    node: String,
     sampler: Sampler,
     ids: Ids,
     clock: Arc<dyn Clock>,
@@ -72,11 +74,18 @@ impl Tracer {
     }
 
     /// Creates a tracer that adds finished spans to `queue`. `seed` initialises the generator of ids.
-    pub fn new(sampler: Sampler, seed: u64, clock: Arc<dyn Clock>, queue: Arc<SpanQueue>) -> Self {
+    pub fn new(
+        node: &str,
+        sampler: Sampler,
+        seed: u64,
+        clock: Arc<dyn Clock>,
+        queue: Arc<SpanQueue>,
+    ) -> Self {
         let library = InstrumentationScope::builder("shard-cache")
             .with_version(env!("CARGO_PKG_VERSION"))
             .build();
         Self(Some(Arc::new(Recorder {
+            node: node.to_owned(),
             sampler,
             ids: Ids::new(seed),
             clock,
@@ -136,10 +145,13 @@ impl Tracer {
     }
 
     /// Begins an owner's server span for a read or write that a coordinator has sent to it. `parent` is the
-    /// coordinator's span. `None` if the operation is not sampled.
+    /// coordinator's span. The span's name ends with that of this node. `None` if the operation is not sampled.
     #[must_use]
     pub fn begin_operation(&self, name: &'static str, parent: &TraceParent) -> Option<Box<Span>> {
-        self.begin_request(name, || Some(parent.clone()), || parent.state.clone())
+        let mut span =
+            self.begin_request(name, || Some(parent.clone()), || parent.state.clone())?;
+        span.extend_name(format_args!("at {}", self.0.as_ref()?.node));
+        Some(span)
     }
 }
 

@@ -1,16 +1,12 @@
 //! The credentials and certificates for a source, from its URL and from flags.
 
-use std::{
-    path::{Path, PathBuf},
-    time::Duration,
-};
+use std::{path::PathBuf, time::Duration};
 
 use clap::Args;
 use shard_cache_client::raw::Dialer;
 
 use super::location::Url;
 use crate::{
-    config::read_pem,
     connection::{password, pem},
     exit::Failure,
     transfer::{
@@ -18,13 +14,6 @@ use crate::{
         tls::Tls,
     },
 };
-
-/// Where distributions keep the public CAs.
-const SYSTEM_AUTHORITIES: [&str; 3] = [
-    "/etc/ssl/certs/ca-certificates.crt",
-    "/etc/pki/tls/certs/ca-bundle.crt",
-    "/etc/ssl/cert.pem",
-];
 
 #[derive(Debug, Args)]
 pub(in crate::transfer) struct SourceArguments {
@@ -77,16 +66,10 @@ impl SourceArguments {
         if !url.is_tls && authorities.is_none() && identity.is_empty() {
             return Ok(None);
         }
-        let of_system = || {
-            SYSTEM_AUTHORITIES
-                .iter()
-                .find_map(|path| read_pem(Path::new(path)).ok())
-        };
-        let authorities = authorities.or_else(of_system).unwrap_or_default();
         let tls = Tls::new(
             url.verification,
             url.addresses.iter().map(|it| host_of(it)),
-            authorities.as_bytes(),
+            authorities.as_ref().map(String::as_bytes),
             identity.as_bytes(),
         );
         tls.map(Some)

@@ -73,7 +73,7 @@ impl ReplicaRequests {
             let is_surplus = request.purpose == Purpose::Prepare && answer == OwnerAnswer::Pending;
             spans.scope.report(FinishedSpan {
                 span_id: spans.to_owner(request.position).span_id,
-                name,
+                name: format!("{name} {}", request.name).into(),
                 kind: SpanKind::Client,
                 begun: self.since + request.sent,
                 ended: request.answered.map_or(now, |after| self.since + after),

@@ -19,7 +19,7 @@ impl Recorded {
         let clock = Arc::new(LeapClock::default());
         let queue = Arc::new(SpanQueue::new(64, 64, Counter::default()));
         let seam = Arc::clone(&clock) as Arc<dyn Clock>;
-        let tracer = Tracer::new(Sampler::ratio(1.0), 1, seam, Arc::clone(&queue));
+        let tracer = Tracer::new("n1", Sampler::ratio(1.0), 1, seam, Arc::clone(&queue));
         Self {
             world: TestCluster::traced(clock, tracer.clone()),
             tracer,
@@ -54,7 +54,7 @@ impl Recorded {
 fn of<'a>(spans: &'a [SpanData], name: &str, kind: SpanKind) -> Vec<&'a SpanData> {
     let matching = spans
         .iter()
-        .filter(|span| span.name == name && span.span_kind == kind);
+        .filter(|span| span.name.split(' ').next() == Some(name) && span.span_kind == kind);
     matching.collect()
 }
 

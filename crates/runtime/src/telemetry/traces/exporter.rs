@@ -1,11 +1,14 @@
-//! Exports finished spans to a collector with OTLP over gRPC. The exporter has its own thread and runtime, so that a
+//! Exports finished spans to a collector with OTLP. The exporter has its own thread and runtime, so that a
 //! slow or unreachable collector does not affect requests.
 //!
 //! If an export fails, its spans are dropped and counted. A lasting failure is logged once a minute.
 
 use std::{sync::Arc, thread, time::Duration};
 
-use opentelemetry_otlp::{RetryPolicy, SpanExporter, WithExportConfig as _, WithTonicConfig as _};
+use opentelemetry_http::hyper::HyperClient;
+use opentelemetry_otlp::{
+    Protocol, RetryPolicy, SpanExporter, WithExportConfig as _, WithHttpConfig, WithTonicConfig,
+};
 use opentelemetry_sdk::{
     Resource,
     error::OTelSdkError,
@@ -17,10 +20,16 @@ use tokio_util::sync::CancellationToken;
 use tonic::transport::Endpoint;
 use tracing::{Dispatch, instrument::WithSubscriber as _};
 
-use super::{KeyValue, connector::Connector, queue::SpanQueue, rejected};
+use super::{
+    KeyValue,
+    connector::{ConnectFailure, connector},
+    queue::SpanQueue,
+    rejected,
+};
 use crate::{
     clock::{Clock, Monotonic},
-    config::redact_url,
+    config::{TracesConfig, TracesProtocol, redact_url},
+    security::SecurityError,
 };
 
 /// How long a node tries to export the remaining spans when it stops.
@@ -30,11 +39,9 @@ const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone)]
 pub struct ExporterSettings {
-    /// The `http` URL of the collector. It may have credentials.
-    pub endpoint: String,
-    /// Maximum time that a span waits for a batch to fill.
-    pub flush_interval: Duration,
-    pub export_timeout: Duration,
+    /// The URL of the collector. It may have credentials.
+    pub url: String,
+    pub traces: TracesConfig,
     /// The resource attributes of this node, which apply to all of its spans.
     pub resource: Vec<KeyValue>,
 }
@@ -49,6 +56,8 @@ pub enum ExporterError {
     Settings(#[from] opentelemetry_otlp::ExporterBuildError),
     #[error("the endpoint of the span exporter is invalid: {0}")]
     Endpoint(#[from] tonic::transport::Error),
+    #[error("TLS for the collector: {0}")]
+    Tls(#[from] SecurityError),
 }
 
 /// The exporter's thread. Dropping it stops the thread without waiting for it.
@@ -72,10 +81,13 @@ impl Exporter {
             .enable_all()
             .build()?;
         let subscriber = rejected::subscriber(Arc::clone(&queue));
+        let connect_failure = ConnectFailure::default();
         let exporter = {
             // The gRPC channel has to be created inside its runtime.
             let _entered = runtime.enter();
-            tracing::dispatcher::with_default(&subscriber, || build(&settings))?
+            tracing::dispatcher::with_default(&subscriber, || {
+                build(&settings, connect_failure.clone())
+            })?
         };
         let stop = CancellationToken::new();
         let (end, ended) = oneshot::channel();
@@ -87,6 +99,8 @@ impl Exporter {
             settings,
             stop: stop.clone(),
             failing: None,
+            connect_failure,
+            has_exported: false,
         };
         thread::Builder::new()
             .name("span exporter".to_owned())
@@ -121,17 +135,31 @@ impl Drop for Exporter {
     }
 }
 
-fn build(settings: &ExporterSettings) -> Result<SpanExporter, ExporterError> {
-    let endpoint =
-        Endpoint::from_shared(settings.endpoint.clone())?.timeout(settings.export_timeout);
-    let mut exporter = SpanExporter::builder()
-        .with_tonic()
-        .with_channel(endpoint.connect_with_connector_lazy(Connector))
-        .with_timeout(settings.export_timeout)
-        // Without retries, a failed batch is dropped and counted. Retries would only fill the queue, so that newer
-        // spans are dropped instead.
-        .with_retry_policy(RetryPolicy::disabled())
-        .build()?;
+fn build(
+    settings: &ExporterSettings,
+    failure: ConnectFailure,
+) -> Result<SpanExporter, ExporterError> {
+    let (url, timeout) = (settings.url.clone(), settings.traces.export_timeout);
+    let connector = connector(&settings.traces, failure)?;
+    // Without retries, a failed batch is dropped and counted. Retries would only fill the queue, so that newer spans are
+    // dropped instead.
+    let retries = RetryPolicy::disabled();
+    let mut exporter = match settings.traces.protocol {
+        TracesProtocol::Grpc => {
+            let endpoint = Endpoint::from_shared(url)?.timeout(timeout);
+            let builder = SpanExporter::builder().with_tonic().with_timeout(timeout);
+            let builder = builder.with_channel(endpoint.connect_with_connector_lazy(connector));
+            WithTonicConfig::with_retry_policy(builder, retries).build()?
+        }
+        TracesProtocol::HttpProtobuf => {
+            let builder = SpanExporter::builder().with_http().with_timeout(timeout);
+            let builder = builder
+                .with_protocol(Protocol::HttpBinary)
+                .with_endpoint(url);
+            let builder = builder.with_http_client(HyperClient::new(connector, timeout, None));
+            WithHttpConfig::with_retry_policy(builder, retries).build()?
+        }
+    };
     let resource = Resource::builder_empty().with_attributes(settings.resource.clone());
     exporter.set_resource(&resource.build());
     Ok(exporter)
@@ -147,6 +175,8 @@ struct ExportTask {
     stop: CancellationToken,
     /// While exports fail: the time of the last warning, and the number of spans lost since then.
     failing: Option<(Monotonic, usize)>,
+    connect_failure: ConnectFailure,
+    has_exported: bool,
 }
 
 impl ExportTask {
@@ -157,7 +187,7 @@ impl ExportTask {
                 biased;
                 () = stop.cancelled() => {}
                 () = self.queue.full_batch() => {}
-                () = self.clock.sleep(self.settings.flush_interval) => {}
+                () = self.clock.sleep(self.settings.traces.flush_interval) => {}
             }
             self.export_pending().await;
         }
@@ -193,9 +223,9 @@ impl ExportTask {
         // The timeout of the OTLP library does not include connecting, so this function applies its own timeout to the
         // whole export.
         let limit = if self.stop.is_cancelled() {
-            self.settings.export_timeout.min(FLUSH_TIMEOUT)
+            self.settings.traces.export_timeout.min(FLUSH_TIMEOUT)
         } else {
-            self.settings.export_timeout
+            self.settings.traces.export_timeout
         };
         let export = self
             .exporter
@@ -216,14 +246,23 @@ impl ExportTask {
         let (last, before) = self.failing.unwrap_or((Monotonic::ZERO, 0));
         let lost = before + lost;
         let is_due = self.failing.is_none() || now.saturating_sub(last) >= WARNING_INTERVAL;
+        let reason = match self.connect_failure.take() {
+            Some(cause) => format!("cannot connect: {cause}"),
+            None if self.has_exported => reason.to_owned(),
+            None => {
+                let remedy = self.settings.traces.protocol.remedy();
+                format!("{reason}. If this port speaks another protocol, {remedy}")
+            }
+        };
         if is_due {
-            let endpoint = redact_url(&self.settings.endpoint);
+            let endpoint = redact_url(&self.settings.url);
             tracing::warn!(%endpoint, reason, lost, "spans could not be exported and were dropped");
         }
         self.failing = Some(if is_due { (now, 0) } else { (last, lost) });
     }
 
     fn note_success(&mut self) {
+        self.has_exported = true;
         if self.failing.take().is_some() {
             tracing::info!("spans are exported again");
         }

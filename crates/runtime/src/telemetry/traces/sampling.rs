@@ -1,8 +1,14 @@
 //! Decides which requests are recorded, and generates trace and span ids.
 
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::{
+    fmt,
+    sync::atomic::{AtomicU64, Ordering},
+};
 
 use crate::trace::TraceParent;
+
+/// The threshold at which all traces are recorded.
+const ALL_TRACES: f64 = (1_u64 << 63) as f64;
 
 /// Decides which requests are recorded.
 ///
@@ -19,11 +25,10 @@ pub struct Sampler {
 impl Sampler {
     /// Creates a sampler that records this ratio of all traces, from 0 to 1.
     pub fn ratio(ratio: f64) -> Self {
-        let whole = (1_u64 << 63) as f64;
         Self {
             heeds_parent: false,
             // The result is at most 2^63, so it fits.
-            threshold: (ratio.clamp(0.0, 1.0) * whole) as u64,
+            threshold: (ratio.clamp(0.0, 1.0) * ALL_TRACES) as u64,
         }
     }
 
@@ -47,6 +52,17 @@ impl Sampler {
         match parent {
             Some(parent) if self.heeds_parent => parent.sampled,
             Some(_) | None => low >> 1 < self.threshold,
+        }
+    }
+}
+
+impl fmt::Display for Sampler {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let percent = (self.threshold as f64 / ALL_TRACES * 100.0) as f32;
+        write!(f, "{percent} % of the requests")?;
+        match self.heeds_parent {
+            true => f.write_str(" without a traceparent, and of those that the client has sampled"),
+            false => Ok(()),
         }
     }
 }

@@ -37,7 +37,7 @@ pub struct SpanScope {
 pub struct FinishedSpan {
     /// The id of the span, from [`SpanScope::member`].
     pub span_id: u64,
-    pub name: &'static str,
+    pub name: Cow<'static, str>,
     pub kind: SpanKind,
     pub begun: Monotonic,
     pub ended: Monotonic,
@@ -59,7 +59,7 @@ pub struct Span {
     parent_id: u64,
     is_parent_remote: bool,
     kind: SpanKind,
-    name: &'static str,
+    name: Cow<'static, str>,
     begun: Monotonic,
     attributes: Vec<KeyValue>,
     links: Vec<SpanContext>,
@@ -174,7 +174,7 @@ impl SpanScope {
             parent_span_id: SpanId::from_bytes(parent_id.to_be_bytes()),
             parent_span_is_remote,
             span_kind: kind,
-            name: Cow::Borrowed(name),
+            name,
             start_time: self.recorder.wall(begun),
             end_time: self.recorder.wall(ended),
             attributes,
@@ -218,7 +218,7 @@ impl Span {
             parent_id,
             is_parent_remote: parent_id != 0,
             kind,
-            name,
+            name: name.into(),
             begun,
             attributes: Vec::new(),
             links: Vec::new(),
@@ -230,6 +230,11 @@ impl Span {
     /// The scope for child spans.
     pub const fn scope(&self) -> &Arc<SpanScope> {
         &self.scope
+    }
+
+    /// Appends words to the name, such as the node that the span is about.
+    pub fn extend_name(&mut self, words: impl std::fmt::Display) {
+        self.name = format!("{} {words}", self.name).into();
     }
 
     pub fn note(&mut self, attributes: impl IntoIterator<Item = KeyValue>) {
@@ -265,7 +270,7 @@ impl Drop for Span {
         }
         let finished = FinishedSpan {
             span_id: self.scope.own.span_id,
-            name: self.name,
+            name: std::mem::take(&mut self.name),
             kind: self.kind.clone(),
             begun: self.begun,
             ended: self.scope.now(),

@@ -51,6 +51,7 @@ impl Bench {
         let dropped = Counter::default();
         let queue = Arc::new(SpanQueue::new(spans_max, 512, dropped.clone()));
         let tracer = Tracer::new(
+            "n1",
             sampler,
             1,
             Arc::clone(&clock) as Arc<dyn Clock>,
@@ -188,13 +189,16 @@ async fn export_one_to(collector: std::net::SocketAddr) -> u64 {
     let dropped = Counter::default();
     let queue = Arc::new(SpanQueue::new(8, 8, dropped.clone()));
     let settings = ExporterSettings {
-        endpoint: format!("http://{collector}"),
-        flush_interval: Duration::from_secs(60),
-        export_timeout: Duration::from_millis(100),
+        url: format!("http://{collector}"),
+        traces: crate::config::TracesConfig {
+            flush_interval: Duration::from_secs(60),
+            export_timeout: Duration::from_millis(100),
+            ..Default::default()
+        },
         resource: Vec::new(),
     };
     let exporter = Exporter::start(settings, Arc::clone(&queue), Arc::clone(&clock));
-    let tracer = Tracer::new(Sampler::ratio(1.0), 1, Arc::clone(&clock), queue);
+    let tracer = Tracer::new("n1", Sampler::ratio(1.0), 1, Arc::clone(&clock), queue);
     drop(tracer.begin_request("root", || None, || None));
     exporter.expect("a thread").stop(&*clock).await;
     dropped.get()
