@@ -23,6 +23,7 @@ pub(crate) mod key_events;
 pub(crate) mod keyspace;
 pub(crate) mod limits;
 mod prefixes;
+pub(crate) mod rebalance;
 pub(crate) mod rejections;
 pub mod request_guard;
 mod rewrites;
@@ -30,6 +31,7 @@ pub(crate) mod socket;
 pub mod status;
 pub(crate) mod summary;
 pub mod transit;
+pub(crate) mod wrong_ports;
 
 pub use admin::{AdminActions, AdminError, HintTarget, is_local};
 pub use cluster::{ClusterQueries, Condition, NodeHealth, hide_keys};

@@ -30,10 +30,13 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{get, post},
 };
-use http::{Method, StatusCode, Uri};
+use http::{HeaderMap, Method, StatusCode, Uri};
 use serde_json::json;
 
-use crate::frontend::RequestGuard;
+use crate::frontend::{
+    RequestGuard,
+    wrong_ports::{is_grpc, wrong_port},
+};
 
 use connection::Caller;
 pub use connection::{Port, serve};
@@ -68,11 +71,15 @@ fn router(guard: Arc<RequestGuard>, debugging: Debugging, console: Console) -> R
         .method_not_allowed_fallback(unknown_method)
 }
 
-async fn unknown_path(method: Method, uri: Uri) -> Response {
+async fn unknown_path(method: Method, uri: Uri, headers: HeaderMap) -> Response {
+    if is_grpc(&headers) {
+        return wrong_port("HTTP").into_http();
+    }
     if method == Method::OPTIONS && uri.path() == "*" {
         return StatusCode::NO_CONTENT.into_response();
     }
-    failure(StatusCode::NOT_FOUND, "NOT_FOUND", "no such path")
+    let message = "no such path: try /v1/keys/KEY, /health or /metrics, or open / in a browser for the console";
+    failure(StatusCode::NOT_FOUND, "NOT_FOUND", message)
 }
 
 /// Responds to a method that the path does not support. axum adds the header `Allow` with the supported methods.

@@ -586,6 +586,9 @@ impl Node {
             workers.spawn("HTTP port", Box::pin(served));
         }
         let connections = self.connections.clone();
+        let rebalancing =
+            crate::frontend::rebalance::rebalance(connections.clone(), self.context.view.clone());
+        workers.spawn("rebalancing of connections", Box::pin(rebalancing));
         workers.spawn("idle connections", Box::pin(connections.watch()));
         let parts = self.peer_parts();
         let stop = self.stop_peers.clone().cancelled_owned();

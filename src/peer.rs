@@ -12,7 +12,12 @@ mod service;
 use std::{collections::VecDeque, net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::{Bytes, BytesMut};
-use hyper::server::conn::http2;
+use futures_util::future::{Either, ready};
+use hyper::{
+    body::Incoming,
+    server::conn::http2,
+    service::{Service as _, service_fn},
+};
 use hyper_util::{rt::TokioExecutor, service::TowerToHyperService};
 use prost::DecodeError;
 use shard_cache_membership::{identity::BootId, replay::Introduction};
@@ -30,6 +35,7 @@ use crate::{
         connections::{self, AcceptedConnection, accept, serve_http2},
         idle::OpenConnections,
         socket::Socket,
+        wrong_ports::wrong_port,
     },
     notifications::Notifications,
     operation::{Failure, Kind, Operation, OperationReply},
@@ -312,6 +318,12 @@ pub async fn serve(
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
     let service = TowerToHyperService::new(service);
+    let service = service_fn(move |request: http::Request<Incoming>| {
+        match request.uri().path().starts_with("/shardcache.peer.") {
+            true => Either::Left(service.call(request)),
+            false => Either::Right(ready(Ok(wrong_port("gossip").into_http()))),
+        }
+    });
     let serve = |connection: AcceptedConnection, closing| {
         let (service, parts) = (service.clone(), Arc::clone(&parts));
         async move {

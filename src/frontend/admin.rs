@@ -186,7 +186,9 @@ pub(crate) fn expect_operator(access: &Access, from: Option<SocketAddr>) -> Resu
     }
     Err(match access {
         Access::Open => Status::permission_denied(
-            "without configured users, only clients on a loopback address may change the cluster",
+            "without configured users, only clients on a loopback address may change the cluster. Run the \
+             command on the node's machine, or in its container: `docker compose exec shardcache-node1 /shard-cache ...`. Or \
+             create a user with `shard-cache user new NAME --right admin`",
         ),
         Access::Unauthenticated(denied) => ApiError::from(*denied).into(),
         Access::User(_) => ApiError::from(Denied::Admin).into(),

@@ -7,7 +7,7 @@
 
 use std::{
     collections::{BTreeMap, HashMap, hash_map},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicBool, AtomicI32, AtomicU64, AtomicUsize, Ordering::Relaxed},
@@ -15,6 +15,7 @@ use std::{
     time::Duration,
 };
 
+use http::{Request, header::HOST};
 use prometheus_client::metrics::{counter::Counter, gauge::Gauge};
 use rustix::process::{Resource, getrlimit};
 use tokio_util::sync::CancellationToken;
@@ -83,6 +84,8 @@ pub(crate) struct OpenConnection {
     /// Number of reasons for which the client waits without sending anything, such as a subscription.
     waits: AtomicI32,
     is_ending: AtomicBool,
+    /// Set when the client should reconnect after its next request.
+    is_rebalanced: AtomicBool,
     end: CancellationToken,
 }
 
@@ -142,6 +145,7 @@ impl OpenConnections {
             has_sent_request: AtomicBool::new(false),
             waits: AtomicI32::new(0),
             is_ending: AtomicBool::new(false),
+            is_rebalanced: AtomicBool::new(false),
             end,
         });
         let mut registry = self.0.registry();
@@ -186,6 +190,10 @@ impl OpenConnections {
         }
     }
 
+    pub(super) fn all(&self) -> Vec<Arc<OpenConnection>> {
+        self.0.registry().open.values().cloned().collect()
+    }
+
     pub(crate) fn clock(&self) -> &Arc<dyn Clock> {
         &self.0.clock
     }
@@ -225,6 +233,19 @@ impl Shared {
     }
 }
 
+/// Whether the client has addressed this node itself, so that it would only reconnect to this node.
+fn names_address<B>(request: &Request<B>, local: SocketAddr) -> bool {
+    let host = || request.headers().get(HOST)?.to_str().ok();
+    let authority = request
+        .uri()
+        .authority()
+        .map(|it| it.as_str())
+        .or_else(host);
+    let local = SocketAddr::new(local.ip().to_canonical(), local.port());
+    authority
+        .is_some_and(|it| it.parse() == Ok(local) || it == format!("localhost:{}", local.port()))
+}
+
 fn millis(time: Monotonic) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
@@ -238,6 +259,27 @@ impl OpenConnection {
 
     pub(crate) fn note_request(&self) {
         self.has_sent_request.store(true, Relaxed);
+    }
+
+    pub(super) fn rebalance(&self) {
+        self.is_rebalanced.store(true, Relaxed);
+    }
+
+    /// Whether the client should reconnect after this request, so that a load balancer can choose another node. `local` is
+    /// this node's end of the connection.
+    #[inline]
+    pub(crate) fn should_reconnect<B>(
+        &self,
+        request: &Request<B>,
+        local: Option<SocketAddr>,
+    ) -> bool {
+        let should = self.is_rebalanced.load(Relaxed)
+            && self.is_rebalanced.swap(false, Relaxed)
+            && !local.is_some_and(|it| names_address(request, it));
+        if should {
+            self.all.ended.get(ConnectionEnd::Rebalance).inc();
+        }
+        should
     }
 
     /// Begins or ends a wait of the client, such as a subscription. A waiting connection has no idle timeout, and is

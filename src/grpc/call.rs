@@ -21,6 +21,7 @@ use super::{
     respond::{GrpcResponse, encoded, refuse},
 };
 use crate::{
+    frontend::wrong_ports::is_grpc,
     frontend::{convert::Invalid, limits::MessageLimit, status::ApiError},
     security::Access,
 };
@@ -80,21 +81,6 @@ fn metadata_bytes(headers: &HeaderMap) -> usize {
     fields
         .map(|(name, value)| name.as_str().len() + value.len())
         .sum()
-}
-
-/// Whether the content type is gRPC with protobuf messages.
-fn is_grpc(headers: &HeaderMap) -> bool {
-    let Some(kind) = headers.get(CONTENT_TYPE) else {
-        return false;
-    };
-    if kind == "application/grpc" {
-        return true;
-    }
-    let kind = kind.to_str().unwrap_or_default();
-    let kind = kind.split_once(';').map_or(kind, |(kind, _)| kind).trim();
-    ["application/grpc", "application/grpc+proto"]
-        .iter()
-        .any(|known| kind.eq_ignore_ascii_case(known))
 }
 
 fn rejected(status: StatusCode, message: impl Into<String>) -> Box<GrpcResponse> {

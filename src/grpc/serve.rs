@@ -6,6 +6,7 @@ use bytes::BytesMut;
 use hyper::{server::conn::http2, service::service_fn};
 
 use tokio::{io::AsyncReadExt as _, net::TcpListener};
+use tokio_util::sync::CancellationToken;
 use tonic::transport::server::Connected as _;
 
 use super::{
@@ -120,7 +121,7 @@ pub async fn serve(
     stop: impl Future<Output = ()>,
 ) {
     let open = router.api.guard().connections.clone();
-    let serve = |connection: AcceptedConnection, closing| {
+    let serve = |connection: AcceptedConnection, closing: CancellationToken| {
         let (router, other) = (Arc::clone(&router), Arc::clone(&other));
         async move {
             let Some((connection, entry)) = connection.into_stream() else {
@@ -137,6 +138,7 @@ pub async fn serve(
                 other.serve(connection, entry, first, closing).await;
                 return;
             }
+            let local = from.local_addr();
             let caller = Arc::new(Caller {
                 origin: crate::frontend::Origin::new(
                     crate::telemetry::Api::Grpc,
@@ -150,6 +152,9 @@ pub async fn serve(
             let open = Arc::clone(&entry.connection);
             let service = service_fn(|request| {
                 open.note_request();
+                if open.should_reconnect(&request, local) {
+                    closing.cancel();
+                }
                 router.dispatch(&caller, request)
             });
             let socket = Socket {
@@ -159,7 +164,7 @@ pub async fn serve(
                 is_write_vectored: false,
             };
             let http2 = http2(CallExecutor(Arc::clone(&caller)));
-            serve_http2(http2, socket, service, closing).await;
+            serve_http2(http2, socket, service, closing.clone()).await;
         }
     };
     accept(

@@ -160,6 +160,7 @@ async fn serve_connection(
     let Ok(address) = stream.peer_addr() else {
         return;
     };
+    let local = stream.local_addr().ok();
     let Some(stream) = port.guard.accept_stream(stream).await else {
         return;
     };
@@ -175,7 +176,7 @@ async fn serve_connection(
         socket: Socket::new(stream, Arc::clone(&open), transit, clock),
         open,
     });
-    connection.serve(&closing).await;
+    connection.serve(&closing.child_token(), local).await;
     tokio::select! {
         biased;
         () = connection.socket.close() => {}
@@ -193,8 +194,14 @@ fn is_probe(request: &Parts) -> bool {
 
 impl Connection {
     /// Serves requests until the client or the node ends the connection.
-    async fn serve(self: &Arc<Self>, closing: &CancellationToken) {
-        let service = service_fn(|request| Arc::clone(self).respond(request));
+    async fn serve(self: &Arc<Self>, closing: &CancellationToken, local: Option<SocketAddr>) {
+        let service = service_fn(|request| {
+            let is_last = self.open.should_reconnect(&request, local);
+            if is_last && request.version() == Version::HTTP_2 {
+                closing.cancel();
+            }
+            Arc::clone(self).respond(request, is_last)
+        });
         let mut http = auto::Builder::new(TokioExecutor::new());
         http.http1()
             .half_close(true)
@@ -291,7 +298,11 @@ impl Connection {
         })
     }
 
-    async fn respond(self: Arc<Self>, request: Request<Incoming>) -> Result<Response, Infallible> {
+    async fn respond(
+        self: Arc<Self>,
+        request: Request<Incoming>,
+        is_last: bool,
+    ) -> Result<Response, Infallible> {
         self.open.note_request();
         let (mut parts, body) = request.into_parts();
         let is_http1 = parts.version <= Version::HTTP_11;
@@ -341,8 +352,10 @@ impl Connection {
         }
         // Proxies and browsers must not cache responses, because any value or status can change at any time.
         headers.insert(header::CACHE_CONTROL, NO_STORE);
-        let is_last =
-            wants_end || self.port.leaving.is_cancelled() || self.unread.ends_connection();
+        let is_last = is_last
+            || wants_end
+            || self.port.leaving.is_cancelled()
+            || self.unread.ends_connection();
         if is_http1 && is_last {
             headers.insert(header::CONNECTION, CLOSE);
             self.unread.discard();

@@ -164,7 +164,7 @@ fn wants_page(method: &Method, headers: &HeaderMap) -> bool {
 async fn page(method: Method, uri: Uri, headers: HeaderMap) -> Response {
     match wants_page(&method, &headers) {
         true => file("index.html", PAGE),
-        false => unknown_path(method, uri).await,
+        false => unknown_path(method, uri, headers).await,
     }
 }
 

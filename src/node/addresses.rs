@@ -60,7 +60,7 @@ pub(super) struct RedisListeners {
 /// Why the node cannot listen, or has no address to advertise. Nothing was started.
 #[derive(Debug, Error)]
 pub enum AddressError {
-    #[error("cannot listen on {address} for {protocol}: {source}")]
+    #[error("cannot listen on {address} for {protocol}: {source}{}", remedy(.source))]
     Bind {
         protocol: &'static str,
         address: SocketAddr,
@@ -72,6 +72,17 @@ pub enum AddressError {
     /// The host in `server.advertise` has no address.
     #[error("server.advertise {advertise:?} does not resolve: {reason}")]
     Advertise { advertise: String, reason: String },
+}
+
+fn remedy(error: &io::Error) -> &'static str {
+    match error.kind() {
+        io::ErrorKind::AddrInUse => {
+            ". If another node runs on this machine, give this one its own ports, such as --grpc-port 8082 --http-port 8083 \
+             --gossip-port 7947, and join it with --seed localhost:7946"
+        }
+        io::ErrorKind::AddrNotAvailable => ". Set --bind to an address of this machine",
+        _ => "",
+    }
 }
 
 impl Sockets {

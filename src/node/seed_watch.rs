@@ -234,7 +234,10 @@ fn unreachable(error: &str) -> String {
     if is_plain {
         error.to_owned()
     } else {
-        format!("it is not the gossip port of a node with the same secret ({error})")
+        format!(
+            "it is not the gossip port of a node with the same secret ({error}). A seed needs that node's --gossip-port, by \
+             default 7946, and not its client or HTTP port"
+        )
     }
 }
 

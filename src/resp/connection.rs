@@ -517,6 +517,9 @@ impl Connection {
                 if error == ProtocolError::Http {
                     self.pending.clear();
                     self.out.clear();
+                    self.out
+                        .buffer()
+                        .extend_from_slice(crate::frontend::wrong_ports::NO_HTTP);
                     return None;
                 }
                 Step::Answer(Reply::error(format!("ERR {error}")))

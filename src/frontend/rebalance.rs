@@ -1,0 +1,55 @@
+//! Spreads the gRPC and HTTP connections over all nodes again after a node has joined or returned.
+//!
+//! A load balancer or a DNS name chooses a node only for a new connection. Each node therefore asks its clients to reconnect
+//! once, with HTTP/2's GOAWAY or with `Connection: close`. Requests in progress finish. The Redis protocol has no such message.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use shard_cache_membership::view::View;
+use tokio::sync::watch;
+
+use super::OpenConnections;
+
+/// Time for load balancers to notice a new node. A further arrival restarts it.
+const DELAY: Duration = Duration::from_secs(10);
+/// The connections reconnect in this many groups, one per [`GROUP_PAUSE`].
+const GROUPS: usize = 100;
+const GROUP_PAUSE: Duration = Duration::from_millis(100);
+
+/// Runs until the node stops.
+pub(crate) async fn rebalance(connections: OpenConnections, mut view: watch::Receiver<Arc<View>>) {
+    let clock = connections.clock();
+    let mut known = BTreeSet::new();
+    let mut arrival = async || {
+        loop {
+            let running = |view: &View| {
+                let peers = view.present().filter(|it| it.node_id != view.own);
+                BTreeSet::from_iter(
+                    peers.filter_map(|it| Some((it.node_id, it.record.as_ref()?.bump))),
+                )
+            };
+            let before = std::mem::replace(&mut known, running(&view.borrow_and_update()));
+            if !known.is_subset(&before) {
+                return;
+            }
+            if view.changed().await.is_err() {
+                std::future::pending::<()>().await;
+            }
+        }
+    };
+    loop {
+        arrival().await;
+        loop {
+            tokio::select! {
+                biased;
+                () = arrival() => {}
+                () = clock.sleep(DELAY) => break,
+            }
+        }
+        let all = connections.all();
+        for group in all.chunks(all.len().div_ceil(GROUPS).max(1)) {
+            group.iter().for_each(|it| it.rebalance());
+            clock.sleep(GROUP_PAUSE).await;
+        }
+    }
+}
