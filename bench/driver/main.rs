@@ -10,8 +10,8 @@
 )]
 
 mod echo;
-mod get_many;
 mod other_systems;
+mod reads;
 
 use std::{future::pending, rc::Rc, time::Duration};
 
@@ -24,8 +24,8 @@ use shard_cache_bench::{
     run_with,
 };
 
-use get_many::GetMany;
 use other_systems::{Etcd, LineConnection, Memcached, Redis};
+use reads::{Get, GetMany};
 
 /// The echo server is the baseline for nodes, which use jemalloc, so it needs a similarly fast allocator.
 #[global_allocator]
@@ -35,6 +35,8 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 #[serde(rename_all = "snake_case")]
 enum ProtocolName {
     Grpc,
+    Get,
+    GetOrFill,
     GetMany,
     Etcd,
     Redis,
@@ -118,6 +120,12 @@ async fn run(parameters: &str) -> Result<Report> {
     let protocol: Protocol = match given.protocol {
         ProtocolName::Grpc => {
             return Ok(shard_cache_bench::run(&plan, &mut observer, pending).await?);
+        }
+        name @ (ProtocolName::Get | ProtocolName::GetOrFill) => {
+            Rc::new(move |socket, authority, plan| {
+                let fills = matches!(name, ProtocolName::GetOrFill);
+                grpc_handshake(Get { fills }, socket, authority, plan)
+            })
         }
         ProtocolName::GetMany => Rc::new(|socket, authority, plan| {
             grpc_handshake(GetMany { keys: plan.keys }, socket, authority, plan)

@@ -1,8 +1,8 @@
-//! `GetMany` of the keys that `redis-benchmark` makes of `key:__rand_int__`, to compare it with its MGET.
+//! gRPC reads of the keys that `redis-benchmark` makes of `key:__rand_int__`.
 
 use prost::Message as _;
 use shard_cache_bench::protocol::{Kind, Operation, ResponseKind, Service, put_bytes};
-use shard_cache_proto::cache::{GetManyResponse, GetResult, get_result};
+use shard_cache_proto::cache::{GetManyResponse, GetResponse, GetResult, get_result};
 
 /// Number of keys in a request.
 const BATCH: u64 = 20;
@@ -34,6 +34,31 @@ impl Service for GetMany {
             ResponseKind::Hit
         } else {
             ResponseKind::Miss
+        })
+    }
+}
+
+/// `Get`, with or without the option `fill`.
+pub(crate) struct Get {
+    pub(crate) fills: bool,
+}
+
+impl Service for Get {
+    fn path(&self, _kind: Kind) -> &'static str {
+        "/cache.CacheService/Get"
+    }
+
+    fn encode(&mut self, operation: &Operation, out: &mut Vec<u8>) {
+        put_bytes(1, format!("key:{:012}", operation.key).as_bytes(), out);
+        if self.fills {
+            put_bytes(5, &[], out);
+        }
+    }
+
+    fn judge(&mut self, _operation: &Operation, message: &[u8]) -> Option<ResponseKind> {
+        Some(match GetResponse::decode(message).ok()?.data {
+            Some(_) => ResponseKind::Hit,
+            None => ResponseKind::Miss,
         })
     }
 }
