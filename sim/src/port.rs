@@ -251,7 +251,11 @@ async fn call_in_batch(
         consistency: request.consistency,
         degrade: request.degrade,
     };
-    let results = api.get_many(&metadata(ask)?, request).await?.results;
+    let request = prost::Message::decode(&*request.encode_to_vec()).map_err(malformed)?;
+    let response = api.get_many(&metadata(ask)?, request).await?;
+    let results = pb::GetManyResponse::decode(response.message())
+        .map_err(malformed)?
+        .results;
     match results.into_iter().nth(1).and_then(|it| it.result) {
         Some(Response(response)) => Ok(response),
         Some(Failure(failure)) => Err(Status::new(failure.code.into(), failure.message)),

@@ -266,13 +266,33 @@ pub(crate) fn request(
     limits: &Limits,
 ) -> Result<Request, Invalid> {
     let key = key(name.into(), limits)?;
+    let options = options(consistency, degrade, explain, window, limits)?;
+    let options = match command {
+        Command::Update { .. } => update_options(options)?,
+        _ => options,
+    };
+    Ok(Request {
+        key,
+        command,
+        options,
+        trace: None,
+    })
+}
+
+pub(crate) fn options(
+    consistency: i32,
+    degrade: bool,
+    explain: bool,
+    window: Window,
+    limits: &Limits,
+) -> Result<RequestOptions, Invalid> {
     let consistency = match pb::Consistency::try_from(consistency) {
         Ok(pb::Consistency::Unspecified | pb::Consistency::Quorum) => Consistency::Quorum,
         Ok(pb::Consistency::One) => Consistency::One,
         Ok(pb::Consistency::All) => Consistency::All,
         Err(_) => return Err(Invalid::Consistency { value: consistency }),
     };
-    let options = RequestOptions {
+    Ok(RequestOptions {
         consistency,
         degrade: if degrade {
             Degrade::Accept
@@ -288,16 +308,6 @@ pub(crate) fn request(
         } else {
             Detail::ResultOnly
         },
-    };
-    let options = match command {
-        Command::Update { .. } => update_options(options)?,
-        _ => options,
-    };
-    Ok(Request {
-        key,
-        command,
-        options,
-        trace: None,
     })
 }
 

@@ -12,17 +12,15 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use http_body::Body;
-use prost::Message;
 use shard_cache_proto::cache as pb;
 use tonic::{Status, metadata::MetadataMap};
 
+pub use self::batch::{GetManyRequest, GetResults};
 use super::{
     call::Call,
-    large_responses::with_room,
+    large_responses::{hold_room, with_room},
     receive::Caller,
-    respond::{
-        EncodedGetResponse, GrpcResponse, respond_encoded, respond_reserved, unknown_method,
-    },
+    respond::{EncodedGetResponse, GrpcResponse, respond_encoded, unknown_method},
 };
 use crate::{
     clock::Monotonic,
@@ -230,8 +228,8 @@ impl CacheApi {
     pub async fn get_many(
         &self,
         metadata: &MetadataMap,
-        request: pb::GetManyRequest,
-    ) -> Result<pb::GetManyResponse, Status> {
+        request: GetManyRequest,
+    ) -> Result<GetResults, Status> {
         Ok(batch::get(self, metadata, request).await?)
     }
 }
@@ -444,15 +442,15 @@ impl CacheApi {
                         with_room(
                             &caller,
                             received,
-                            Message::encoded_len,
-                            batch::has_tokens,
+                            |it: &GetResults| it.message().len(),
+                            GetResults::has_tokens,
                             answer,
                         )
                         .await
                     }
                     Err(refused) => Err(refused),
                 };
-                return respond_reserved(answer, sent);
+                answer.map(|(results, room)| hold_room(results.into_frame(), room))
             }
             "/cache.CacheService/ExistsMany" => {
                 call.unary(batch, async |it| {

@@ -7,7 +7,7 @@ use std::{
     task::{Context, Poll, ready},
 };
 
-use bytes::{BufMut as _, Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use futures_core::Stream;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, header::CONTENT_TYPE};
 use http_body::{Body, Frame};
@@ -30,7 +30,7 @@ use crate::{
 const FRAME_BYTES_MAX: usize = 1000;
 
 /// Length of a message's prefix: one byte for the compression flag, and four for the length.
-const PREFIX_BYTES: usize = 5;
+pub(super) const PREFIX_BYTES: usize = 5;
 
 /// Upper bound for the size of a protobuf field's header (field number and length), in bytes.
 const FIELD_BYTES_MAX: usize = 16;
@@ -142,7 +142,7 @@ pub(super) fn encoded(message: &impl Message) -> Bytes {
     bytes.freeze()
 }
 
-fn put_prefix(bytes: &mut BytesMut, length: usize) {
+pub(super) fn put_prefix(bytes: &mut impl BufMut, length: usize) {
     bytes.put_u8(0);
     // Messages are far below 4 GiB, because the sizes of values and batches are limited.
     bytes.put_u32(u32::try_from(length).unwrap_or(u32::MAX));
@@ -151,9 +151,7 @@ fn put_prefix(bytes: &mut BytesMut, length: usize) {
 /// Encodes a response without copying its value. Returns three parts: the bytes before the value, the value, and the
 /// remaining fields. The fields of a protobuf message may have any order, so the value can come first.
 fn shared((bytes, form): (Bytes, Form), rest: GetResponse) -> [Bytes; 3] {
-    // Values that are not valid UTF-8 are sent as bytes, because many clients cannot decode a string field with them.
-    let is_text = form == Form::Text && std::str::from_utf8(&bytes).is_ok();
-    let number = if is_text { 2 } else { 3 };
+    let number = value_field(&bytes, form);
     let mut field = BytesMut::with_capacity(FIELD_BYTES_MAX);
     encode_key(number, WireType::LengthDelimited, &mut field);
     encode_varint(bytes.len() as u64, &mut field);
@@ -162,6 +160,14 @@ fn shared((bytes, form): (Bytes, Form), rest: GetResponse) -> [Bytes; 3] {
     put_prefix(&mut head, field.len() + bytes.len() + rest.len());
     head.extend_from_slice(&field);
     [head.freeze(), bytes, rest.into()]
+}
+
+/// The number of the field of `GetResponse` for a value. A value that is not valid UTF-8 is sent as bytes, because many
+/// clients cannot decode a string field with it.
+#[inline]
+pub(super) fn value_field(bytes: &[u8], form: Form) -> u32 {
+    let is_text = form == Form::Text && (bytes.is_ascii() || str::from_utf8(bytes).is_ok());
+    if is_text { 2 } else { 3 }
 }
 
 /// The response to a Get. The value is separate, so that it need not be copied.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_cache_client::{CallOptions, ClientError, Outcome, Ttl, Value};
+use shard_cache_client::{CallOptions, ClientError, Outcome, Read, Ttl, Value};
 
 use crate::harness::{Cluster, Options};
 
@@ -161,4 +161,40 @@ async fn batches_and_their_responses_are_limited_and_errors_name_the_limit() {
         .expect_err("the answer is full")
         .to_string();
     assert!(left.contains("would exceed 65536 bytes"), "{left}");
+}
+
+/// A node that is the only owner encodes a batch directly from its store.
+#[tokio::test]
+async fn a_batch_returns_what_single_reads_return() {
+    let cluster = Cluster::start(1, Options::default()).await;
+    let (client, call) = (cluster.client(0).await, CallOptions::default());
+    let hour = Ttl::After(Duration::from_hours(1));
+    let values = [
+        ("text", Value::from("Grüße".repeat(50)), hour),
+        ("bytes", Value::Bytes(vec![0x80, 0].into()), Ttl::Never),
+        ("empty", Value::from(""), Ttl::Never),
+        ("deleted", Value::from("v"), Ttl::Never),
+        ("large", Value::from("v".repeat(100_000)), hour),
+    ];
+    for (key, value, ttl) in values {
+        client.set(key, value, ttl, &call).await.expect("stored");
+    }
+    client.delete("deleted", &call).await.expect("deleted");
+    let keys = [
+        "text", "bytes", "empty", "deleted", "absent", "text", "large",
+    ];
+    let shown = |read: Read| {
+        (
+            read.version,
+            read.hit.map(|it| (it.value, it.expires_in.is_some())),
+        )
+    };
+    for keys in [&keys[..6], &keys] {
+        let batch = client.get_many(keys, &call).await.expect("an answer");
+        assert_eq!(batch.len(), keys.len());
+        for (key, read) in keys.iter().zip(batch) {
+            let single = client.get(key, &call).await.expect("an answer");
+            assert_eq!(shown(read.expect("a result")), shown(single), "{key}");
+        }
+    }
 }

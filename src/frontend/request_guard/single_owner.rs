@@ -12,7 +12,7 @@ use crate::{
     coordinator::{Command, CommandResult, RequestOptions, SingleOwner},
     key::Key,
     overload::Permit,
-    store::Value,
+    store::{Borrowed, Value},
     telemetry::{Api, Code, Op},
     tree::Tree,
     update::{Compute, ValueLimits},
@@ -67,6 +67,21 @@ impl RequestGuard {
         self.begin(api, arrived, |options| {
             self.coordinator.fast_path.local_reader(first, options)
         })
+    }
+
+    /// Lends the values of keys to `visit`, as [`SingleOwner::read_borrowed`] does, and then writes the log.
+    pub(crate) fn read_borrowed(
+        &self,
+        api: Api,
+        arrived: Monotonic,
+        keys: &[Key],
+        visit: impl FnMut(Borrowed<'_>) -> Option<()>,
+    ) -> Option<()> {
+        let epoch = self.wal.epoch();
+        (self.begin_single_owner(api, arrived, keys.first()?)?)
+            .get(keys.len(), |owner| owner.read_borrowed(keys, visit))?;
+        self.wal.write(()).into_inner();
+        (!self.wal.has_failed_since(epoch)).then_some(())
     }
 
     #[inline]

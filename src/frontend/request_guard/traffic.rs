@@ -45,9 +45,20 @@ impl RequestGuard {
             },
             Command::Get | Command::Evaluate(_) | Command::Exists | Command::Delete => 0,
         };
-        let bytes = request.key.bytes().len() + value_bytes;
+        self.note_received(origin, access, &request.key, value_bytes);
+    }
+
+    #[inline]
+    pub(crate) fn note_received(
+        &self,
+        origin: &Origin,
+        access: &Access,
+        key: &Key,
+        value_bytes: usize,
+    ) {
+        let bytes = key.bytes().len() + value_bytes;
         if origin.requests.is_due(bytes) {
-            self.sample(origin, access, &origin.requests, &request.key, |weight| {
+            self.sample(origin, access, &origin.requests, key, |weight| {
                 Amounts::of_sample(weight, bytes, 0)
             });
         }
@@ -61,10 +72,23 @@ impl RequestGuard {
         key: &Key,
         done: &CommandResult,
     ) {
-        if origin
-            .responses
-            .is_due(done.hit.as_ref().map_or(0, |it| it.value.size()))
-        {
+        self.note_sent(
+            origin,
+            access,
+            key,
+            done.hit.as_ref().map_or(0, |it| it.value.size()),
+        );
+    }
+
+    #[inline]
+    pub(crate) fn note_sent(
+        &self,
+        origin: &Origin,
+        access: &Access,
+        key: &Key,
+        value_bytes: usize,
+    ) {
+        if origin.responses.is_due(value_bytes) {
             let amounts = |weight| Amounts {
                 sent_bytes: weight as f64,
                 ..Amounts::default()

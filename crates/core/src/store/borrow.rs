@@ -1,15 +1,36 @@
 //! Reads of small values that lend their bytes to the caller instead of copying them.
 
-use super::{Store, prefetch::Prefetch};
+use super::{Absence, Form, Store, prefetch::Prefetch};
 use crate::{key::Key, sync::lock, version::Version};
 
 /// What a read has found. The shard is locked while the caller has it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Borrowed<'a> {
-    /// `None` for a miss.
-    pub value: Option<&'a [u8]>,
+pub enum Borrowed<'a> {
+    Hit {
+        bytes: &'a [u8],
+        form: Form,
+        version: Version,
+        /// The remaining time to live, in milliseconds.
+        millis_left: Option<u64>,
+    },
+    Miss(Absence),
+}
+
+impl<'a> Borrowed<'a> {
+    pub const fn value(self) -> Option<&'a [u8]> {
+        match self {
+            Self::Hit { bytes, .. } => Some(bytes),
+            Self::Miss(_) => None,
+        }
+    }
+
     /// The version of the value, or the highest version that the store relates to its absence.
-    pub version: Option<Version>,
+    pub const fn version(self) -> Option<Version> {
+        match self {
+            Self::Hit { version, .. } => Some(version),
+            Self::Miss(absence) => absence.version(),
+        }
+    }
 }
 
 impl Store {

@@ -23,7 +23,7 @@ use crate::{
     },
     key::Key,
     operation::{OwnUpdate, Projection},
-    store::{Applied, Body, Edit, Record, Value},
+    store::{Applied, Body, Borrowed, Edit, Record, Value},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
@@ -144,7 +144,7 @@ impl SingleOwner<'_> {
     pub fn read_borrowed(
         &self,
         keys: &[Key],
-        mut visit: impl FnMut(Option<&[u8]>) -> Option<()>,
+        mut visit: impl FnMut(Borrowed<'_>) -> Option<()>,
     ) -> Option<()> {
         if !keys.iter().all(|key| self.may_read(key)) {
             return None;
@@ -153,13 +153,13 @@ impl SingleOwner<'_> {
         let now_millis = context.hybrid.now(self.now.wall_millis).millis();
         context.store.read_borrowed(keys, now_millis, |found| {
             if found
-                .version
+                .version()
                 .is_some_and(|it| self.is_ahead(it) || keys.len() > 1 && self.may_be_partial(it))
             {
                 return None;
             }
-            hits += u64::from(found.value.is_some());
-            visit(found.value)
+            hits += u64::from(found.value().is_some());
+            visit(found)
         })?;
         self.hits.set(self.hits.get() + hits);
         self.misses

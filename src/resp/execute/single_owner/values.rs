@@ -35,8 +35,8 @@ pub(super) fn write_values(
     out: &mut BytesMut,
 ) -> Option<()> {
     let start = out.len();
-    let read = owner.read_borrowed(keys, |value| {
-        match value {
+    let read = owner.read_borrowed(keys, |found| {
+        match found.value() {
             None => Reply::Null.write(protocol, out),
             Some(value)
                 if value.len() > SMALL_BYTES
