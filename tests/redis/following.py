@@ -268,6 +268,17 @@ def a_replica_whose_replication_stalls(target: Target, server: servers.Redis) ->
         assert "only its primary can tell" in target.run("import", url(replica), code=1)
 
 
+def a_swap_that_info_does_not_show(target: Target, server: servers.Redis) -> None:
+    with server.running() as source:
+        send(source, "SET page old", "SET removed 1", "SELECT 1", "SET page new", "ACL SETUSER default -info")
+        with following(target, url(source)) as follower:
+            follower.expect(IN_SYNC)
+            send(source, "SWAPDB 0 1")
+            follower.stop()
+        send(source, "ACL SETUSER default +info")
+        target.has(contents(source))
+
+
 def a_pipeline_that_arrives_late(target: Target, server: servers.Redis) -> None:
     is_held, is_released = threading.Event(), threading.Event()
 
@@ -385,7 +396,8 @@ def checks(target: Target, peers: dict[str, servers.Redis], keys: int, rate: int
     for check in (changes_during_a_broken_connection, without_tracking, keys_of_an_earlier_import,
                   a_source_that_restarts_empty, a_source_that_restarts_with_some_keys, keys_of_another_team, skipped_keys,
                   the_order_of_eviction_stays, a_replica_whose_replication_stalls, a_pipeline_that_arrives_late,
-                  cluster_ports, a_sentinel_failover, a_cluster_that_moves_slots, a_new_database_above_15):
+                  cluster_ports, a_sentinel_failover, a_cluster_that_moves_slots, a_new_database_above_15,
+                  a_swap_that_info_does_not_show):
         yield check.__name__.replace("_", " "), functools.partial(check, target, peers["redis-8"])
     yield "under load", functools.partial(under_load, target, peers["redis"], keys, rate)
 

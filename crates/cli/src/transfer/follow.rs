@@ -222,11 +222,17 @@ impl Follower<'_> {
             output::warn([format!(
                 "the source refuses CLIENT TRACKING ({refusal}), so all keys are copied again and again"
             )]);
-        } else if self.swaps.is_none() && self.server.databases.len() > 1 {
-            output::warn(["the source refuses INFO, so the import cannot notice a SWAPDB"]);
+        } else if self.may_miss_swaps() {
+            output::warn([
+                "the source refuses INFO, so all keys are copied again at the end. To avoid that, allow +info",
+            ]);
         }
         (self.changes.borrow_mut().gap, self.copying_since) = (None, Some(self.clock.monotonic()));
         Ok(())
+    }
+
+    fn may_miss_swaps(&self) -> bool {
+        self.swaps.is_none() && self.server.databases.len() > 1
     }
 
     /// The time up to which changes were reported. `None` if the source refuses tracking.
@@ -262,6 +268,8 @@ impl Follower<'_> {
             .clone_from(&self.server.topology.shards);
         if std::mem::replace(&mut self.swaps, self.server.topology.swaps) != self.swaps {
             self.copy_due = Some("the source may have swapped databases");
+        } else if is_final && self.may_miss_swaps() {
+            self.copy_due = Some("the source refuses INFO, which would show a SWAPDB");
         } else if is_final && self.watchlist.lacks_streams {
             self.copy_due = Some("the source has too many streams to follow their groups");
         }
