@@ -6,7 +6,7 @@
 //!
 //! | bytes | field |
 //! |---|---|
-//! | 7 | the mark |
+//! | 16 | the mark |
 //! | 1 | flags: 1 hidden, 2 has a value, 4 the value is text, 8 has a grant |
 //! | 8 | [`Envelope::until_millis`] |
 //! | 24 | the grant, if any: its first token, its last token, and its end |
@@ -27,20 +27,23 @@ use crate::{
     version::Version,
 };
 
-const MARK: &[u8; 7] = b"\xffscfill";
+/// Mostly random, so that no value of a client begins with it by chance. No response contains it.
+const MARK: &[u8; 16] = b"\xffsc\x9d\x1f\xe4\x7a\xc6\x03\xb8\x52\xd9\x6e\x81\x2b\xf5";
 const HIDDEN: u8 = 1;
 const HAS_VALUE: u8 = 1 << 1;
 const TEXT: u8 = 1 << 2;
 const HAS_GRANT: u8 = 1 << 3;
-const HEADER_BYTES_MIN: usize = 16;
-const HEADER_BYTES_MAX: usize = 40;
+const HEADER_BYTES_MIN: usize = MARK.len() + 9;
+const HEADER_BYTES_MAX: usize = HEADER_BYTES_MIN + 24;
 
 /// A token stays valid for this long after its grant has ended, so that a slow caller can still store its value.
 const LATE_FILL_MILLIS: u64 = 60_000;
 
 /// A hidden envelope without contents.
 pub const HIDDEN_STUB: Value = Value::of_flat(
-    Bytes::from_static(b"\xffscfill\x01\0\0\0\0\0\0\0\0"),
+    Bytes::from_static(
+        b"\xffsc\x9d\x1f\xe4\x7a\xc6\x03\xb8\x52\xd9\x6e\x81\x2b\xf5\x01\0\0\0\0\0\0\0\0",
+    ),
     Form::Bytes,
 );
 
@@ -164,7 +167,7 @@ impl Envelope {
         }
     }
 
-    /// The value to store. Cache traffic does not evict an envelope that has only tokens.
+    /// The value to store. It is an ordinary entry, so that misses evict no lock and no job.
     pub fn seal(self) -> Value {
         let is_text = (self.value.as_ref()).is_some_and(|it| it.form() == Form::Text);
         let flags = (u8::from(self.is_hidden) * HIDDEN)
@@ -172,10 +175,7 @@ impl Envelope {
             | (u8::from(is_text) * TEXT)
             | (u8::from(self.grant.is_some()) * HAS_GRANT);
         let retention = Retention {
-            class: match self.value {
-                Some(_) => Class::Ordinary,
-                None => Class::Protected,
-            },
+            class: Class::Ordinary,
             // A store without room must still invalidate a value.
             may_use_reserve: self.is_hidden && self.grant.is_none(),
         };

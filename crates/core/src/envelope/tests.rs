@@ -47,10 +47,11 @@ fn other_values_are_no_envelopes() {
     for bytes in [
         &b""[..],
         b"text",
-        b"\xffscfill",
-        b"\xffscfill\x09short for a grant",
+        b"\xffscfill\x01 and a text that is longer than any header",
+        MARK,
+        &[&MARK[..], b"\x09short for a grant"].concat(),
     ] {
-        let value = Value::of_flat(Bytes::from_static(bytes), Form::Bytes);
+        let value = Value::of_flat(Bytes::copy_from_slice(bytes), Form::Bytes);
         assert_eq!(visible(value.clone()), Some(value));
     }
     assert!(is_hidden(&HIDDEN_STUB));
@@ -117,10 +118,10 @@ fn an_invalidation_hides_the_value_ends_the_tokens_and_never_prolongs_the_value(
 }
 
 #[test]
-fn cache_traffic_evicts_stale_values_but_no_tokens() {
-    let mut key = Key(Some((text("v"), None)));
+fn stale_values_and_tokens_are_ordinary_entries() {
+    let mut key = Key(Some((text("v").with_class(Class::Protected), None)));
     key.change(FillChange::Invalidate(SECOND), 1000);
     assert_eq!(key.0.as_ref().unwrap().0.class(), Class::Ordinary);
     key.change(FillChange::Grant(SECOND), 2000);
-    assert_eq!(key.0.unwrap().0.class(), Class::Protected);
+    assert_eq!(key.0.unwrap().0.class(), Class::Ordinary);
 }
