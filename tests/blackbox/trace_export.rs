@@ -119,6 +119,13 @@ async fn both_protocols_use_tls_and_trust_only_known_authorities() {
 }
 
 #[tokio::test]
+async fn a_node_serves_without_traces_if_a_certificate_is_missing() {
+    let files = [("OTEL_EXPORTER_OTLP_CERTIFICATE", Path::new("/missing.pem"))];
+    let cluster = exporting("grpc", "https://localhost:1", &files).await;
+    expect_logged(&cluster, "/missing.pem cannot be read").await;
+}
+
+#[tokio::test]
 async fn the_port_of_the_other_protocol_gets_a_remedy() {
     // A node's HTTP port speaks no gRPC, and its client port no HTTP/1.1.
     let other = Cluster::shared().await;

@@ -87,7 +87,15 @@ impl Exporter {
             let _entered = runtime.enter();
             tracing::dispatcher::with_default(&subscriber, || {
                 build(&settings, connect_failure.clone())
-            })?
+            })
+        };
+        let exporter = match exporter {
+            Ok(exporter) => exporter,
+            Err(error) => {
+                // Dropping the runtime would block, which panics in the caller's runtime.
+                runtime.shutdown_background();
+                return Err(error);
+            }
         };
         let stop = CancellationToken::new();
         let (end, ended) = oneshot::channel();
@@ -246,19 +254,39 @@ impl ExportTask {
         let (last, before) = self.failing.unwrap_or((Monotonic::ZERO, 0));
         let lost = before + lost;
         let is_due = self.failing.is_none() || now.saturating_sub(last) >= WARNING_INTERVAL;
-        let reason = match self.connect_failure.take() {
-            Some(cause) => format!("cannot connect: {cause}"),
-            None if self.has_exported => reason.to_owned(),
-            None => {
-                let remedy = self.settings.traces.protocol.remedy();
-                format!("{reason}. If this port speaks another protocol, {remedy}")
-            }
-        };
+        let reason = self.with_remedy(reason);
         if is_due {
             let endpoint = redact_url(&self.settings.url);
             tracing::warn!(%endpoint, reason, lost, "spans could not be exported and were dropped");
         }
         self.failing = Some(if is_due { (now, 0) } else { (last, lost) });
+    }
+
+    fn with_remedy(&self, reason: &str) -> String {
+        let is_refusal = ["401", "403", "Unauthenticated", "PermissionDenied"]
+            .iter()
+            .any(|it| reason.contains(it));
+        match self.connect_failure.take() {
+            Some(cause) if cause.contains("UnknownIssuer") => {
+                format!(
+                    "cannot connect: {cause}. Set OTEL_EXPORTER_OTLP_CERTIFICATE to the CA of the collector"
+                )
+            }
+            Some(cause) if cause.contains("corrupt message") => {
+                format!("cannot connect: {cause}. If this port has no TLS, use an http URL")
+            }
+            Some(cause) => format!("cannot connect: {cause}"),
+            None if is_refusal => {
+                format!("{reason}. Check the credentials in OTEL_EXPORTER_OTLP_HEADERS")
+            }
+            None if self.has_exported => reason.to_owned(),
+            None => {
+                let remedy = self.settings.traces.protocol.remedy();
+                format!(
+                    "{reason}. Check the scheme and the path of the URL. If this port speaks another protocol, {remedy}"
+                )
+            }
+        }
     }
 
     fn note_success(&mut self) {
