@@ -173,8 +173,9 @@ pub(crate) struct Filler<'a> {
     options: RequestOptions,
     trace: Option<Arc<SpanScope>>,
     wait_until: Monotonic,
-    /// Cancelled when the call gets a token. If it then waited for another key, two calls could wait for each other.
-    granted: CancellationToken,
+    /// Cancelled when the call gets a token. If it then waited for another key, two calls could wait for each other. Also
+    /// cancelled when the client is gone, which would waste a token.
+    stop_waiting: CancellationToken,
     requests: Semaphore,
 }
 
@@ -210,9 +211,25 @@ impl<'a> Filler<'a> {
             options,
             trace,
             wait_until: options.arrived + fill.wait.unwrap_or(longest).min(longest),
-            granted: CancellationToken::new(),
+            stop_waiting: CancellationToken::new(),
             requests: Semaphore::new(CONCURRENT_REQUESTS),
         }
+    }
+
+    /// Like [`Self::complete`], but the wait ends when `gone` completes.
+    pub(crate) async fn complete_unless(
+        &self,
+        key: &Key,
+        read: CommandResult,
+        gone: impl Future,
+    ) -> Result<Filled, ApiError> {
+        let mut completion = pin!(self.complete(key, read));
+        tokio::select! {
+            biased;
+            _ = gone => self.stop_waiting.cancel(),
+            filled = &mut completion => return filled,
+        }
+        completion.await
     }
 
     /// Continues after the first read of a key. A waiting read counts towards no limit on requests in flight.
@@ -263,7 +280,7 @@ impl<'a> Filler<'a> {
         let number = done.updated.and_then(|it| it.number);
         let token = number.and_then(|it| Token::new(it.cast_unsigned()));
         if token.is_some() {
-            self.granted.cancel();
+            self.stop_waiting.cancel();
         }
         Ok(token)
     }
@@ -298,7 +315,7 @@ impl<'a> Filler<'a> {
     }
 
     fn has_waited_enough(&self) -> bool {
-        self.granted.is_cancelled() || self.guard.clock.monotonic() >= self.wait_until
+        self.stop_waiting.is_cancelled() || self.guard.clock.monotonic() >= self.wait_until
     }
 
     fn begin_wait(&self) -> Result<Waiter<'a>, Overloaded> {
@@ -323,7 +340,7 @@ impl<'a> Filler<'a> {
         let left = self.wait_until.saturating_sub(clock.monotonic());
         tokio::select! {
             biased;
-            () = self.granted.cancelled() => false,
+            () = self.stop_waiting.cancelled() => false,
             () = alarm.changed() => true,
             () = clock.sleep(grant_left.min(left)) => grant_left < left,
         }

@@ -105,7 +105,7 @@ async fn read_or_fill(
                 true => Filled::from(read),
                 false => {
                     let filler = Filler::new(guard, Api::Http, fill, options, trace.clone());
-                    Box::pin(filler.complete(&key, read)).await?
+                    Box::pin(filler.complete_unless(&key, read, caller.disconnected())).await?
                 }
             };
             if let Some(hit) = &mut filled.read.hit {

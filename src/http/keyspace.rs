@@ -43,6 +43,7 @@ struct FlushParameters {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct DeleteParameters {
+    #[serde(default)]
     prefix: String,
     timeout: Option<String>,
 }

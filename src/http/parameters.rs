@@ -236,6 +236,15 @@ fn post_operation(
 }
 
 pub(super) fn parse_query<T: DeserializeOwned>(uri: &Uri) -> Result<T, Invalid> {
+    // `Query` would replace invalid bytes, so that a prefix would select other keys.
+    if percent_encoding::percent_decode_str(uri.query().unwrap_or_default())
+        .decode_utf8()
+        .is_err()
+    {
+        return Err(invalid_parameters(
+            "the query is not valid UTF-8 after percent-decoding",
+        ));
+    }
     let parsed = Query::try_from_uri(uri).map(|Query(it)| it);
     parsed.map_err(|refused| invalid_parameters(refused.body_text()))
 }

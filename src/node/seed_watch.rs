@@ -234,6 +234,8 @@ fn unreachable(error: &str) -> String {
     if is_plain {
         error.to_owned()
     } else {
+        // A node's HTTP port adds the remedy for gRPC clients.
+        let error = error.split(": gRPC clients").next().unwrap_or(error);
         format!(
             "it is not the gossip port of a node with the same secret ({error}). A seed needs that node's --gossip-port, by \
              default 7946, and not its client or HTTP port"

@@ -414,3 +414,45 @@ async fn invalid_fills_name_their_fields() {
     assert_eq!(refused.code(), Code::InvalidArgument);
     assert!(refused.message().starts_with("wait: -1 s"), "{refused}");
 }
+
+#[tokio::test]
+async fn a_waiter_that_has_disconnected_takes_no_token() {
+    let options = Options::default().setting("server.limits.max_request_timeout", "10m");
+    let cluster = Cluster::start(1, options).await;
+    let (node, address) = (&cluster[0], cluster[0].addresses().http);
+    let waiters = async |wanted| {
+        let count = node.metric("shardcache_fill_waiters", &[]).await?;
+        (count == wanted)
+            .then_some(())
+            .ok_or(format!("{count} waiters"))
+    };
+    let granted = http::get(address, "/v1/keys/k?fill&token_ttl=10m").await;
+    assert!(
+        granted
+            .expect("a response")
+            .header("x-shardcache-fill-token")
+            .is_some()
+    );
+    let mut waiter = http::PersistentConnection::open(address).await;
+    waiter
+        .send("GET /v1/keys/k?fill&wait=10m HTTP/1.1\r\nHost: localhost\r\n\r\n")
+        .await;
+    until("the client waits", PATIENCE, async || waiters(1).await).await;
+    waiter.close_half().await;
+    assert_eq!(waiter.response().await.status, 404);
+    assert_eq!(waiters(0).await, Ok(()));
+}
+
+#[tokio::test]
+async fn a_prefix_that_is_no_text_deletes_nothing() {
+    let cluster = Cluster::shared().await;
+    let response = http::request(
+        cluster[0].addresses().http,
+        "DELETE",
+        "/v1/keys?prefix=%ff",
+        &[],
+        b"",
+    )
+    .await;
+    assert_eq!(response.expect("a response").status, 400);
+}

@@ -99,6 +99,9 @@ pub(super) fn seeds(seeds: &[String]) -> Vec<String> {
     });
     let invalid = seeds.iter().filter(|seed| !is_host_and_port(seed));
     let invalid = invalid.map(|seed| match seed.parse::<Advertise>() {
+        _ if seed.parse::<u16>().is_ok() => {
+            format!("`{seed}` has no host: write it as localhost:{seed}, for example")
+        }
         Ok(Advertise { port: None, .. }) => {
             let host = seed
                 .parse::<Ipv6Addr>()

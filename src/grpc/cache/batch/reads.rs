@@ -276,7 +276,7 @@ impl<'a> Reads<'a> {
             .options
             .clone()
             .map(|it| RequestOptions { arrived, ..it });
-        let traces = Vec::from_iter(group.clone().map_while(|_| self.batch.trace_of_item()));
+        let traces = Vec::from_iter(group.clone().filter_map(|_| self.batch.trace_of_item()));
         let is_valid = !keys.rejected.iter().any(|it| group.contains(&it.0));
         let mut shared = match options {
             Ok(options) if is_valid && traces.is_empty() => {
