@@ -363,7 +363,7 @@ impl<'a> Filler<'a> {
                 detail: Detail::ResultOnly,
                 ..self.options
             },
-            trace: self.trace.clone().filter(|it| it.admit_part()),
+            trace: self.trace.clone(),
         };
         let work = pin!(async { Ok(guard.coordinate(request).await.result?) });
         guard.execute(self.api, op, arrived, None, work).await

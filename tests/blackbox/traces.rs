@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use serde_json::Value as Json;
 use shard_cache_proto::cache::{
-    Consistency, GetRequest, SetRequest, cache_service_client::CacheServiceClient,
+    Consistency, GetManyRequest, GetRequest, SetRequest, cache_service_client::CacheServiceClient,
     set_request::Data,
 };
 use tonic::{Request, transport::Channel};
@@ -507,4 +507,35 @@ async fn invalid_requests_are_not_recorded_as_errors_of_the_node() {
         let refusal = span.attribute("shard_cache.refusal");
         assert_eq!(refusal.as_deref(), Some("invalid_argument"), "{span:?}");
     }
+}
+
+#[tokio::test]
+async fn a_batch_has_one_server_span_and_spans_for_its_first_keys() {
+    let collector = Collector::start().await;
+    let options = traced(&collector).setting("telemetry.log_level", "info");
+    let cluster = Cluster::start(1, options).await;
+    let request = GetManyRequest {
+        keys: (0..1000).map(|it| format!("key-{it}")).collect(),
+        ..GetManyRequest::default()
+    };
+    let (mut client, trace_id) = (grpc(&cluster[0]).await, trace_id(1));
+    client
+        .get_many(within(request, &trace_id, "01"))
+        .await
+        .expect("answered");
+    // Each of 64 keys has a span for its quorum, and two for its owner.
+    let spans = trace_of(&collector, &trace_id, 1 + 64 * 3).await;
+    let server = only(&spans, "cache.CacheService/GetMany", SpanKind::Server);
+    assert_eq!(
+        spans.iter().filter(|it| it.parent() == server.id()).count(),
+        64
+    );
+    assert_eq!(
+        server.attribute("shard_cache.parts_omitted").as_deref(),
+        Some("936")
+    );
+    assert_eq!(
+        server.attribute("shard_cache.misses").as_deref(),
+        Some("1000")
+    );
 }

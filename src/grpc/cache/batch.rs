@@ -185,7 +185,7 @@ async fn write<M: KeyMessage>(
             let group = messages.by_ref().take(CONCURRENT_ITEMS).map(|message| {
                 let op = message.op();
                 let request = api.request_of(message, window).map(|request| Request {
-                    trace: batch.trace_of_item(),
+                    trace: batch.trace.clone(),
                     ..request
                 });
                 batch.execute(op, window.arrived, request)
@@ -209,11 +209,6 @@ impl<'a> Batch<'a> {
         check(&api.guard().limits, count, size)?;
         let window = api.window(api.now(), metadata)?;
         Ok(Self { api, window, trace })
-    }
-
-    /// Only the first items of a sampled call have spans.
-    fn trace_of_item(&self) -> Option<Arc<SpanScope>> {
-        self.trace.clone().filter(|it| it.admit_part())
     }
 
     /// Executes an item as a request of its own.

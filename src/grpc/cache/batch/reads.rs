@@ -276,10 +276,14 @@ impl<'a> Reads<'a> {
             .options
             .clone()
             .map(|it| RequestOptions { arrived, ..it });
-        let traces = Vec::from_iter(group.clone().filter_map(|_| self.batch.trace_of_item()));
+        // Only the first group has spans.
+        let trace = self.batch.trace.as_ref().filter(|_| first == 0);
         let is_valid = !keys.rejected.iter().any(|it| group.contains(&it.0));
         let mut shared = match options {
-            Ok(options) if is_valid && traces.is_empty() => {
+            Ok(options) if is_valid && trace.is_none() => {
+                if let Some(trace) = &self.batch.trace {
+                    group.clone().for_each(|_| _ = trace.admit_part());
+                }
                 guard
                     .read_batches(Api::Grpc, self.op, &keys.all[group.clone()], options)
                     .await
@@ -287,7 +291,7 @@ impl<'a> Reads<'a> {
             _ => Vec::new(),
         }
         .into_iter();
-        let (mut traces, mut singles) = (traces.into_iter(), Vec::new());
+        let mut singles = Vec::new();
         let results = Vec::from_iter(group.map(|index| {
             let Some(result) = shared.next().flatten() else {
                 let request = keys.get(index).and_then(|key| {
@@ -299,7 +303,7 @@ impl<'a> Reads<'a> {
                             Command::Exists
                         },
                         options: options.clone()?,
-                        trace: traces.next(),
+                        trace: trace.cloned(),
                     })
                 });
                 singles.push(self.batch.execute(self.op, arrived, request));
