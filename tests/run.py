@@ -9,6 +9,7 @@ Compiles everything once, then runs these parts, two at a time:
 - a comparison of responses to Redis commands with those of a real Redis, skipped if there is none
 - the web console in Chromium, skipped if it is not installed
 - the commands of the README and the manual
+- the program of docs/database.md, with a local cluster and SQLite
 
 Prints one line per part. The output of a part is shown only if it fails.
 
@@ -143,7 +144,7 @@ def virtual_environment(folder: pathlib.Path, requirements: pathlib.Path) -> pat
 
 
 def python_with_packages() -> pathlib.Path:
-    """The interpreter of the virtual environment for the contract check."""
+    """The interpreter of the virtual environment for the checks that use gRPC."""
     return virtual_environment(ROOT / ".venv", ROOT / "tests" / "contract" / "requirements.txt")
 
 
@@ -203,6 +204,11 @@ def contract_of(nodes: Sequence[dict[str, int]]) -> Outcome:
 def readme() -> Outcome:
     """Runs the commands of the README and the manual."""
     return counted(output_of([sys.executable, ROOT / "tests" / "readme.py", "--binary", binary()]))
+
+
+def database_example() -> Outcome:
+    """Runs the program of docs/database.md."""
+    return counted(output_of([python_with_packages(), ROOT / "tests" / "database.py", "--binary", binary()]))
 
 
 def redis_protocol() -> Outcome:
@@ -282,6 +288,7 @@ def main() -> int:
         Part(f"the simulator, random seeds from {fresh}", lambda: sweep_seeds("fresh", fresh, FRESH_SEEDS, REDRAWS)),
         Part("the contract check", contract),
         Part("the commands of README and manual", readme),
+        Part("the example of a cache in front of a database", database_example),
         Part("the Redis protocol, compared with Redis", redis_protocol),
         Part("the web console in Chromium", lambda: counted_or_skipped("console/check.py")),
         Part("the client's examples", examples),
