@@ -48,7 +48,7 @@ OR_SKIPPED = || { [ $$? = 77 ] && [ "$$CI" != true ] && : >"$${SKIP_MARKER:-/dev
 	compose-variants chaos-pods chaos-mutants planted soak chaos-soak chaos-scripts chaos-views chaos-interrupted chaos-processes figures test full \
 	test-long test-profiling timings upgrade proto proto-anew race fuzz sim bench-load sim-disks sim-blackouts power-cuts sim-scale sim-traffic sim-mutants model bench \
 	bench-cluster bench-scale bench-memory bench-hits bench-restart bench-large bench-console build-times steady cost pgo pgo-fits observed cover fmt fmt-check lint lint-features verify readme \
-	profiles prometheus redis external engine ci clean
+	profiles prometheus redis recipes external engine ci clean
 
 # The groups of `make help`.
 define COMMON_GROUPS
@@ -61,7 +61,7 @@ define OTHER_GROUPS
 Check: verify external readme cover
 Simulate: sim-disks sim-blackouts sim-mutants sim-scale sim-traffic model race fuzz test-long
 Inject faults: soak chaos chaos-soak chaos-processes chaos-mutants chaos-scripts chaos-views chaos-interrupted power-cuts
-Package and integrate: deb-installed containers compose-variants kubernetes engine installed prometheus profiles test-profiling
+Package and integrate: deb-installed containers compose-variants kubernetes engine installed prometheus recipes profiles test-profiling
 Measure: bench-load bench-cluster bench-scale bench bench-memory bench-hits bench-restart bench-large bench-console bench-redis build-times steady cost observed timings figures
 endef
 
@@ -387,6 +387,9 @@ redis: $(NODE_BUILD) ## Compare the responses of a node and a cluster with those
 	$(PYTHON) tests/redis/following.py $(OR_SKIPPED)
 	$(PYTHON) tests/redis/moments.py --keys 100000 --rate 2000 $(OR_SKIPPED)
 	$(PYTHON) tests/redis/jobs.py $(OR_SKIPPED)
+
+recipes: $(NODE_BUILD) ## Test the manual's gRPC clients, HAProxy and nginx with failing nodes, and compile generated Go and Java
+	@$(PYTHON) tests/recipes/run_recipes.py $(OR_SKIPPED)
 
 prometheus: $(NODE_BUILD) ## Test metrics, alerts and dashboards with Prometheus and three nodes
 	$(PYTHON) tests/prometheus.py

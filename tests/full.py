@@ -67,6 +67,7 @@ CORRECTNESS = {
     "profiles": Part("go"),
     "prometheus": Part(),
     "redis": Part(),
+    "recipes": Part(),
     "installed": Part(),
     "containers": DOCKER,
     "compose-variants": DOCKER,
