@@ -18,7 +18,6 @@ use tonic::{Status, metadata::MetadataMap};
 pub use self::batch::{GetManyRequest, GetResults};
 use super::{
     call::Call,
-    large_responses::{hold_room, with_room},
     receive::Caller,
     respond::{EncodedGetResponse, GrpcResponse, respond_encoded, unknown_method},
 };
@@ -418,7 +417,7 @@ impl KeyMessage for pb::ExistsRequest {
 }
 
 impl CacheApi {
-    /// Executes a call of any method except Get, Set, Delete, Exists and Update, which the router dispatches itself.
+    /// Executes a call of any method except Get, GetMany, Set, Delete, Exists and Update, which the router dispatches itself.
     pub(super) async fn call<B>(&self, path: &str, mut call: Call<B>) -> GrpcResponse
     where
         B: Body<Data = Bytes, Error = Status> + Unpin,
@@ -432,26 +431,6 @@ impl CacheApi {
         );
         let metadata = &MetadataMap::from_headers(std::mem::take(&mut call.headers));
         let answer = match path {
-            "/cache.CacheService/GetMany" => {
-                // `with_room` reserves memory for the response in the transit budget (the memory limit for large
-                // requests and responses).
-                let caller = Arc::clone(&call.caller);
-                let answer = |request| self.get_many(metadata, request);
-                let answer = match call.messages(batch).single().await {
-                    Ok(received) => {
-                        with_room(
-                            &caller,
-                            received,
-                            |it: &GetResults| it.message().len(),
-                            GetResults::has_tokens,
-                            answer,
-                        )
-                        .await
-                    }
-                    Err(refused) => Err(refused),
-                };
-                answer.map(|(results, room)| hold_room(results.into_frame(), room))
-            }
             "/cache.CacheService/ExistsMany" => {
                 call.unary(batch, async |it| {
                     Ok(batch::exists(self, metadata, it).await?)

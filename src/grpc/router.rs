@@ -20,14 +20,17 @@ use shard_cache_proto::cache as pb;
 use tonic::{Code, Status, metadata::MetadataMap};
 
 use super::{
-    cache::{CacheApi, KeyMessage},
+    cache::{CacheApi, GetResults, KeyMessage},
     call::{self, Call, advertise_encodings},
     encoding::Encoding,
     health::{Health, is_probe},
-    large_responses::with_room,
+    large_responses::{hold_room, with_room},
     receive::{Caller, Messages, Received},
     reflection::Reflected,
-    respond::{EncodedGetResponse, GrpcResponse, refuse, respond, respond_get, respond_reserved},
+    respond::{
+        EncodedGetResponse, GrpcResponse, refuse, respond, respond_encoded, respond_get,
+        respond_reserved,
+    },
 };
 use crate::{
     clock::BoxFuture,
@@ -179,6 +182,21 @@ impl Router {
                     Err(refused) => Err(router.count(Op::Get, refused)),
                 };
                 Ok(respond_get(answer, router.bytes_sent()))
+            }),
+            "/cache.CacheService/GetMany" => Box::pin(async move {
+                let api = router.api.for_caller(&call);
+                let caller = Arc::clone(&call.caller);
+                let (metadata, messages) = router.open(call, MessageLimit::of_batch);
+                let read = |request| api.get_many(&metadata, request);
+                let bytes = |it: &GetResults| it.message().len();
+                let answer = match messages.single().await {
+                    Ok(received) => {
+                        with_room(&caller, received, bytes, GetResults::has_tokens, read).await
+                    }
+                    Err(refused) => Err(refused),
+                };
+                let frame = answer.map(|(results, room)| hold_room(results.into_frame(), room));
+                Ok(respond_encoded(frame, router.bytes_sent()))
             }),
             "/cache.CacheService/Update" => Box::pin(async move {
                 let api = router.api.for_caller(&call);

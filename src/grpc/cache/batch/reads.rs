@@ -10,6 +10,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use prost::Message as _;
 use shard_cache_proto::cache as pb;
+use smallvec::SmallVec;
 use tonic::metadata::MetadataMap;
 
 use super::{Batch, CONCURRENT_ITEMS, GetResults, Results, begin_span};
@@ -30,6 +31,9 @@ use crate::{
 
 /// Maximum number of keys that a call reads directly from the store. It locks their shards together.
 const BORROWED_KEYS_MAX: usize = 256;
+
+/// Number of keys whose sizes need no allocation.
+const USUAL_KEYS: usize = 32;
 
 /// [`pb::GetManyRequest`] with keys that share the memory of the received message.
 #[derive(prost::Message)]
@@ -193,7 +197,7 @@ impl<'a> Reads<'a> {
             return None;
         }
         let mut results = GetResults::new(keys.count(), guard.limits.max_batch_bytes);
-        let mut sizes = Vec::with_capacity(keys.count());
+        let mut sizes = SmallVec::<usize, USUAL_KEYS>::new();
         let encode = |found: Borrowed<'_>| {
             sizes.push(found.value().map_or(0, <[u8]>::len));
             let (value, version, millis_left) = match found {
