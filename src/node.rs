@@ -586,8 +586,11 @@ impl Node {
             workers.spawn("HTTP port", Box::pin(served));
         }
         let connections = self.connections.clone();
+        let (view, slots) = (self.context.view.clone(), Arc::clone(&self.status.slots));
         let rebalancing =
-            crate::frontend::rebalance::rebalance(connections.clone(), self.context.view.clone());
+            crate::frontend::rebalance::rebalance(connections.clone(), view, move || {
+                slots.is_settled()
+            });
         workers.spawn("rebalancing of connections", Box::pin(rebalancing));
         workers.spawn("idle connections", Box::pin(connections.watch()));
         let parts = self.peer_parts();

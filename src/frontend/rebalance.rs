@@ -5,28 +5,34 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use shard_cache_membership::view::View;
+use shard_cache_membership::{record::Phase, view::View};
 use tokio::sync::watch;
 
 use super::OpenConnections;
 
-/// Time for load balancers to notice a new node. A further arrival restarts it.
+/// The interval at which the node checks whether a new node has copied its slots.
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Time for load balancers to notice that a new node is ready. A further arrival restarts it.
 const DELAY: Duration = Duration::from_secs(10);
 /// The connections reconnect in this many groups, one per [`GROUP_PAUSE`].
 const GROUPS: usize = 100;
 const GROUP_PAUSE: Duration = Duration::from_millis(100);
 
-/// Runs until the node stops.
-pub(crate) async fn rebalance(connections: OpenConnections, mut view: watch::Receiver<Arc<View>>) {
+/// Runs until the node stops. `is_settled` tells whether all owners have copied their slots.
+pub(crate) async fn rebalance(
+    connections: OpenConnections,
+    mut view: watch::Receiver<Arc<View>>,
+    is_settled: impl Fn() -> bool + Sync,
+) {
     let clock = connections.clock();
     let mut known = BTreeSet::new();
     let mut arrival = async || {
         loop {
             let running = |view: &View| {
                 let peers = view.present().filter(|it| it.node_id != view.own);
-                BTreeSet::from_iter(
-                    peers.filter_map(|it| Some((it.node_id, it.record.as_ref()?.bump))),
-                )
+                let records = peers.filter_map(|it| it.record.as_ref());
+                let active = records.filter(|it| it.phase == Phase::Active);
+                BTreeSet::from_iter(active.map(|it| (it.node_id, it.bump)))
             };
             let before = std::mem::replace(&mut known, running(&view.borrow_and_update()));
             if !known.is_subset(&before) {
@@ -40,10 +46,17 @@ pub(crate) async fn rebalance(connections: OpenConnections, mut view: watch::Rec
     loop {
         arrival().await;
         loop {
+            let ready = async {
+                clock.sleep(CHECK_INTERVAL).await;
+                while !is_settled() {
+                    clock.sleep(CHECK_INTERVAL).await;
+                }
+                clock.sleep(DELAY).await;
+            };
             tokio::select! {
                 biased;
                 () = arrival() => {}
-                () = clock.sleep(DELAY) => break,
+                () = ready => break,
             }
         }
         let all = connections.all();

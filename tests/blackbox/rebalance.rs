@@ -13,8 +13,27 @@ use tokio::{
 };
 
 use crate::harness::{
-    Cluster, Options, PATIENCE, http::PersistentConnection, node::client_options, until,
+    Cluster, Options, PATIENCE,
+    http::{self, PersistentConnection},
+    node::client_options,
+    until,
 };
+
+/// Sends requests that name a load balancer, until the node closes the connection.
+async fn expect_reconnect(mut connection: PersistentConnection) {
+    until("HTTP reconnects", PATIENCE, async || {
+        connection
+            .send("GET /livez HTTP/1.1\r\nHost: localhost:80\r\n\r\n")
+            .await;
+        let response = connection.response().await;
+        response
+            .header("connection")
+            .map(drop)
+            .ok_or("kept alive".to_owned())
+    })
+    .await;
+    connection.ended().await;
+}
 
 #[tokio::test]
 async fn only_clients_of_a_balancer_reconnect_after_a_node_has_returned() {
@@ -35,7 +54,7 @@ async fn only_clients_of_a_balancer_reconnect_after_a_node_has_returned() {
     });
     let balanced = Client::connect(&endpoint, client_options(PATIENCE)).await;
     let clients = [balanced.expect("connected"), cluster.client(0).await];
-    let mut http = PersistentConnection::open(addresses.http).await;
+    let http = PersistentConnection::open(addresses.http).await;
     cluster.wait_until_safe().await;
     cluster[2].kill9();
     cluster[2].restart().await;
@@ -50,20 +69,40 @@ async fn only_clients_of_a_balancer_reconnect_after_a_node_has_returned() {
             .ok_or("one connection".to_owned())
     })
     .await;
-    until("HTTP reconnects", PATIENCE, async || {
-        http.send("GET /livez HTTP/1.1\r\nHost: localhost:80\r\n\r\n")
-            .await;
-        let response = http.response().await;
-        response
-            .header("connection")
-            .map(drop)
-            .ok_or("kept alive".to_owned())
-    })
-    .await;
-    http.ended().await;
+    expect_reconnect(http).await;
     let ended = cluster[0].figure(
         "shardcache_connections_ended_total",
         &[("reason", "rebalance")],
     );
     assert_eq!(ended.await as usize, connects.load(Relaxed));
+}
+
+#[tokio::test]
+async fn clients_reconnect_after_a_returned_node_has_copied_its_slots() {
+    let options = Options::default().setting("handoff.bytes_per_second_max", "1MiB");
+    let mut cluster = Cluster::start(3, options).await;
+    cluster.wait_until_safe().await;
+    let address = cluster[0].addresses().http;
+    // Copying them takes longer than the delay of the rebalancing.
+    for number in 0..50 {
+        let target = format!("/v1/keys/{number}?timeout=30s");
+        let stored = http::request(address, "PUT", &target, &[], &[b'x'; 500_000]).await;
+        assert_eq!(stored.expect("a response").status, 204);
+    }
+    cluster[2].kill9();
+    cluster[2].restart().await;
+    // The start of the cluster can cause an earlier reconnect.
+    for _ in 0..2 {
+        expect_reconnect(PersistentConnection::open(address).await).await;
+        if cluster[2]
+            .http("/readyz?copied")
+            .await
+            .expect("a response")
+            .status
+            == 200
+        {
+            return;
+        }
+    }
+    panic!("the clients have reconnected too early");
 }
