@@ -180,6 +180,23 @@ async fn the_stall_of_an_owner_loses_repeats_and_invents_no_expiry() {
     expect(&["after"]).await;
 }
 
+#[tokio::test]
+async fn a_value_that_expires_before_its_owners_store_it_has_an_event() {
+    const CHANNEL: &str = "__keyevent@0__:expired";
+    let options = Options::default().setting("server.resp.keyspace_events", "Ex");
+    let cluster = Cluster::start(3, options).await;
+    cluster.wait_until_safe().await;
+    let mut events = subscriber(&cluster, CHANNEL).await;
+    let mut waiting = BTreeSet::from_iter((0..200).map(|it| format!("k{it}")));
+    let commands = String::from_iter(waiting.iter().map(|key| format!("SET {key} x PX 1\r\n")));
+    let mut writer = Connection::to(&cluster[1]).await;
+    writer.expect(commands, "+OK\r\n".repeat(200)).await;
+    while !waiting.is_empty() {
+        let key = next_event(&mut events, CHANNEL).await;
+        assert!(waiting.remove(&key), "{key}");
+    }
+}
+
 /// The payload of the next message.
 async fn next_event(events: &mut Connection, channel: &str) -> String {
     let header = format!("*3\r\n$7\r\nmessage\r\n${}\r\n{channel}\r\n", channel.len());

@@ -10,8 +10,10 @@ use super::{
     journal::{JournalPage, Journals},
 };
 use crate::{
+    collections::{Collection as _, Hash, has_expiring_fields},
     key::Database,
     sync::{Mutex, lock},
+    value::Value,
     version::Version,
 };
 
@@ -67,6 +69,16 @@ pub enum End {
     /// Like `Expired`, for a hash that has ended with its last field.
     FieldsExpired(u64),
     Evicted,
+}
+
+impl End {
+    /// Why a value has ended at its expiry `at`.
+    pub(super) fn of_expired(value: &Value, at: u64) -> Self {
+        match has_expiring_fields(value).then(|| Hash::read(value)) {
+            Some(Ok(hash)) if hash.key_expiry(Some(at)) != Some(at) => Self::FieldsExpired(at),
+            _ => Self::Expired(at),
+        }
+    }
 }
 
 /// Receives the changes of a store. The store may hold a shard's lock during a call, so the methods must not use the
