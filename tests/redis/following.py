@@ -176,13 +176,15 @@ def a_source_that_restarts_empty(target: Target, server: servers.Redis) -> None:
 def a_source_that_restarts_with_some_keys(target: Target, server: servers.Redis) -> None:
     # The user `mover` may not run INFO.
     user = ["--user", "mover", "on", ">secret", "~*", "+@read", "+@connection"]
-    for credentials, saved in (("", 99), ("mover:secret@", 10), ("", 100)):
+    for credentials, saved in (("", 99), ("mover:secret@", 10), ("mover:secret@", 99), ("", 100)):
         with contextlib.ExitStack() as stack:
             with server.running("--dir", str(target.folder), "--dbfilename", "some.rdb", *user) as source:
                 send(source, "FLUSHALL")
                 populate(source, saved)
                 send(source, "SAVE")
                 populate(source, 100)
+                for _ in range(100):  # As in a server that has run for a while, the next connection gets a high id.
+                    send(source, "PING")
                 follower = stack.enter_context(following(target, url(source).replace("//", f"//{credentials}")))
                 follower.expect(IN_SYNC)
             process = subprocess.Popen([server.programs["redis-server"], "--port", str(source[1]), "--bind", source[0],

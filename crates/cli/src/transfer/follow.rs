@@ -224,7 +224,7 @@ impl Follower<'_> {
             )]);
         } else if self.may_miss_swaps() {
             output::warn([
-                "the source refuses INFO, so all keys are copied again at the end. To avoid that, allow +info",
+                "the source refuses INFO, so the import may overlook a restart, and copies all keys again at the end. To avoid that, allow +info",
             ]);
         }
         (self.changes.borrow_mut().gap, self.copying_since) = (None, Some(self.clock.monotonic()));

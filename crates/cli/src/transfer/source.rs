@@ -46,6 +46,8 @@ pub(super) struct Server {
     pub(super) withholds_values: bool,
     replication: Replication,
     links: HashMap<String, Link>,
+    /// The id of the last connection to each server.
+    connection_ids: HashMap<String, i64>,
     reads: Reads,
     /// Since when all attempts have failed.
     failing_since: Option<Monotonic>,

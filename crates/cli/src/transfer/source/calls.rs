@@ -39,6 +39,7 @@ impl Server {
             doubt: None,
             withholds_values: false,
             replication: Replication::default(),
+            connection_ids: HashMap::new(),
             links: HashMap::new(),
             reads: Reads::default(),
             failing_since: None,
@@ -68,9 +69,12 @@ impl Server {
     }
 
     /// Opens a connection whose reads do not change the server's order of eviction, if the server supports that.
-    async fn open(&self, address: &str) -> Result<Link, Setback> {
+    async fn open(&mut self, address: &str) -> Result<Link, Setback> {
         let link = Link::open(address, &self.access).await;
         let mut link = link.map_err(|it| Setback::of_refusal(address, it))?;
+        if let Ok(Reply::Integer(id)) = link.call(&["CLIENT", "ID"]).await {
+            self.note_connection(address, id);
+        }
         let reply = link.call(&["CLIENT", "NO-TOUCH", "ON"]).await;
         match reply.map_err(|error| Setback::Transient(format!("{address}: {error}")))? {
             Reply::Error(error) if is_transient(&error) => {
@@ -95,7 +99,15 @@ impl Server {
         Ok(())
     }
 
-    /// Call this after a connection has failed. Without INFO, a restart looks the same.
+    /// A server numbers its connections from its start, so a lower id shows a restart even without INFO.
+    fn note_connection(&mut self, address: &str, id: i64) {
+        let is_lower = self.connection_ids.insert(address.to_owned(), id) >= Some(id);
+        if is_lower && self.topology.shards.iter().any(|it| it.run_id.is_none()) {
+            self.doubt = Some(Doubt::Restarted);
+        }
+    }
+
+    /// Call this after a connection has failed. Without INFO, a restart can look the same.
     pub(super) fn note_failure(&mut self) {
         if self.topology.shards.iter().any(|it| it.run_id.is_none()) {
             self.doubt = self.doubt.max(Some(Doubt::Unknown));
