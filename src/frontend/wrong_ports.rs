@@ -3,9 +3,21 @@
 use http::{HeaderMap, header::CONTENT_TYPE};
 use tonic::Status;
 
-/// The response of a port for gRPC or Redis clients to an HTTP/1.1 request.
-pub(crate) const NO_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 97\r\n\r\n\
+const NO_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-length: 97\r\n\r\n\
     This port is for gRPC or Redis clients. Use the node's HTTP port (--http-port, by default 8081).\n";
+
+/// The answer of a port for gRPC or Redis clients to an HTTP/1.1 request with these headers. Like Redis, the port sends nothing,
+/// unless the request names a program that can show the remedy.
+pub(crate) fn answer_to_http(headers: &[u8]) -> &'static [u8] {
+    const NAME: &[u8] = b"user-agent:";
+    match headers
+        .windows(NAME.len())
+        .any(|it| it.eq_ignore_ascii_case(NAME))
+    {
+        true => NO_HTTP,
+        false => b"",
+    }
+}
 
 /// The answer of the HTTP port or the gossip port to a gRPC call for another port.
 pub(crate) fn wrong_port(port: &str) -> Status {

@@ -512,14 +512,14 @@ impl Connection {
             }
             Err(error) => {
                 self.is_ended = true;
+                let answer = (error == ProtocolError::Http)
+                    .then(|| crate::frontend::wrong_ports::answer_to_http(&self.input));
                 self.input.clear();
                 self.transfer.discard_backlog();
-                if error == ProtocolError::Http {
+                if let Some(answer) = answer {
                     self.pending.clear();
                     self.out.clear();
-                    self.out
-                        .buffer()
-                        .extend_from_slice(crate::frontend::wrong_ports::NO_HTTP);
+                    self.out.buffer().extend_from_slice(answer);
                     return None;
                 }
                 Step::Answer(Reply::error(format!("ERR {error}")))

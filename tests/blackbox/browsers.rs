@@ -121,7 +121,6 @@ async fn a_request_line_is_not_executed_as_a_redis_command() {
     redis.expect("SET /k v\r\n", "+OK\r\n").await;
     let mut page = PersistentConnection::open(cluster[0].addresses().grpc).await;
     page.send("DEL /k HTTP/1.1\r\n").await;
-    assert_eq!(page.response().await.status, 400);
     page.ended().await;
     redis.expect("EXISTS /k\r\n", ":1\r\n").await;
 }

@@ -63,7 +63,7 @@ async fn curl_at_the_root_of_either_port_learns_where_to_go() {
     ] {
         let mut connection = http::PersistentConnection::open(address).await;
         connection
-            .send("GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+            .send("GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: curl\r\n\r\n")
             .await;
         let body = connection.response().await.body;
         assert!(String::from_utf8_lossy(&body).contains(remedy), "{body:?}");
