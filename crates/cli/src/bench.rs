@@ -66,9 +66,22 @@ fn judge(arguments: &BenchArguments, report: &Report) -> Result<Exit, Failure> {
             _ => Exit::Unreachable,
         };
         let message = format!("no request succeeded; most frequent cause: {code} {reason}");
-        return Err(Failure::new(exit, "NOTHING_SUCCEEDED", message));
+        return Err(with_port_hint(Failure::new(
+            exit,
+            "NOTHING_SUCCEEDED",
+            message,
+        )));
     }
     Ok(Exit::Ok)
+}
+
+/// The other ports of a node reject the methods of the cache as unknown.
+fn with_port_hint(failure: Failure) -> Failure {
+    match failure.message.contains("UNIMPLEMENTED") {
+        true => failure
+            .with_hint("set --endpoint to a node's client port (--grpc-port, by default 8080)"),
+        false => failure,
+    }
 }
 
 /// Prints the progress if stderr is a terminal.
@@ -94,6 +107,6 @@ impl From<BenchError> for Failure {
             BenchError::Stopped => (Exit::Failed, "STOPPED"),
             _ => (Exit::Failed, "FAILED"),
         };
-        Self::new(exit, code, error.to_string())
+        with_port_hint(Self::new(exit, code, error.to_string()))
     }
 }

@@ -157,7 +157,7 @@ impl Cluster {
             "UNREACHABLE",
             format!("cannot connect to {}", errors.join("; ")),
         );
-        Err(failure.with_hint("check that a node is running there, or set another address with --endpoint or SHARD_CACHE_ENDPOINT"))
+        Err(failure.with_hint("check that this is the client port of a running node (--grpc-port, by default 8080), or set another address with --endpoint or SHARD_CACHE_ENDPOINT"))
     }
 
     /// Connects to the preferred node. After the inner error, the next node is preferred.
