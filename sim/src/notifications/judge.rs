@@ -52,7 +52,14 @@ impl KeyLog {
     }
 
     /// The earliest time from which the result of the request `copy` is stale, and the request that proves it.
-    pub(super) fn stale_since(&self, copy: &Observation) -> Option<(Nanos, Observation)> {
+    ///
+    /// `is_undone` tells whether a restore from a backup may have undone a request. Such a request proves nothing about a copy
+    /// that was read after it.
+    pub(super) fn stale_since(
+        &self,
+        copy: &Observation,
+        is_undone: impl Fn(&Observation) -> bool,
+    ) -> Option<(Nanos, Observation)> {
         let mut newest_first = self.observations.iter().rev();
         let source = copy.value.filter(|_| self.keeps_data);
         let source =
@@ -60,6 +67,7 @@ impl KeyLog {
         let written = source.map_or(copy.ended, |it| it.ended.min(copy.ended));
         let first = self.observations.partition_point(|it| it.ended < written);
         let others = self.observations[first..].iter();
+        let others = others.filter(|it| it.ended >= copy.began || !is_undone(it));
         let proofs = others.filter(|it| it.value != copy.value).filter_map(|it| {
             let since = match (copy.value, it.value) {
                 _ if it.is_write => (it.began > written).then_some(it.ended)?,
@@ -99,7 +107,8 @@ mod tests {
     fn since(mut log: KeyLog, value: Option<i64>, other: Observation) -> Option<Nanos> {
         log.push(write(Some(1), 0, 10));
         log.push(other);
-        log.stale_since(&read(value, 20, 30)).map(|it| it.0)
+        log.stale_since(&read(value, 20, 30), |_| false)
+            .map(|it| it.0)
     }
 
     #[test]

@@ -197,7 +197,10 @@ impl Reader<'_> {
     fn judge(&self, key: usize, copy: &LocalCopy) -> Option<Observation> {
         let (LocalCopy { origin, read_at }, node) = (copy, self.connection.node);
         let state = &mut *self.workload.state();
-        let (since, proof) = state.keys[key].stale_since(origin)?;
+        let recorder = self.workload.cluster.recorder();
+        let is_undone =
+            |it: &Observation| recorder.power_losses().may_have_undone(it.began, it.ended);
+        let (since, proof) = state.keys[key].stale_since(origin, is_undone)?;
         if !state.timeline.is_overdue(node, since, *read_at) {
             return Some(proof);
         }
