@@ -91,7 +91,9 @@ fn agree(log: &KeyLog<'_, '_>, copy: &OwnerCopy, newest: &OwnerCopy, version: Ve
         StoredRecord::Value { value, .. } => log.may_have_expired(value, copy.at_ns),
         // The newest copy does not say which value was removed. The difference between the copies is therefore excused
         // if any value with at least `version` may have expired.
-        StoredRecord::Removed { .. } | StoredRecord::Nothing => newer_may_have_expired(),
+        StoredRecord::Removed { .. } | StoredRecord::Nothing => {
+            newer_may_have_expired() || log.may_be_expired_rewrite(version, copy.at_ns)
+        }
     };
     let may_be_gone = may_have_expired || log.case.cluster_events.may_be_evicted(copy.at_ns);
     let may_be_forgotten = || {

@@ -49,6 +49,22 @@ fn an_owner_may_lack_what_expired_or_was_evicted_but_not_hold_something_older() 
 }
 
 #[test]
+fn an_owner_may_lack_the_rewrite_of_an_expired_value() {
+    let story = |writes, held| format!("{writes}; {HEALED}; 70000 copy 0 -@3; 70000 copy 1 {held}");
+    kept(story("10 set a@1 lives=1000", "-@1"));
+    breaks(Convergence, story("10 set a@1 lives=1000", "a@1"));
+    breaks(Convergence, story("10 set a@1", "-@1"));
+    breaks(
+        Convergence,
+        story("10 set a@1 lives=1000; 20 set b@2", "-@1"),
+    );
+    breaks(
+        Convergence,
+        story("10 set a@1 lives=1000; 20 delete @3", "-@1"),
+    );
+}
+
+#[test]
 fn an_expired_value_without_a_ghost_lets_an_older_one_remain_at_other_owners() {
     let story = |writes, left| format!("{writes}; {HEALED}; 70000 copy 0 {left}; 70000 copy 1 -");
     let mut traceless = Promises::full();
