@@ -43,6 +43,7 @@ pub struct Keyspace {
     within: Option<Arc<SlotSet>>,
     /// Whether scans return each key that an owner lists, even if it has no value.
     is_for_deletion: bool,
+    large_counts: Arc<count::LargeCounts>,
 }
 
 /// The databases that a flush removes.
@@ -85,12 +86,13 @@ pub struct ScanPage {
 
 impl Keyspace {
     #[must_use]
-    pub const fn new(context: NodeContext, coordinator: Arc<Coordinator>) -> Self {
+    pub fn new(context: NodeContext, coordinator: Arc<Coordinator>) -> Self {
         Self {
             context,
             coordinator,
             within: None,
             is_for_deletion: false,
+            large_counts: Arc::default(),
         }
     }
 

@@ -1,18 +1,28 @@
 //! Counts the keys of a database.
 //!
 //! Each reachable owner reports the number of keys in each slot, with a digest of the slot's values. If a quorum reports
-//! the same, the slot's count is exact. Otherwise the slot is *disputed*, and the coordinator lists its keys. If the
-//! disputed slots have too many keys for that, as in a large cache that evicts, the median of each slot's counts applies.
+//! the same, that is the slot's count. Otherwise the slot is *disputed*, and the coordinator lists its keys page by page.
+//!
+//! In a cache that evicts, most slots are disputed. A node therefore runs one large count at a time. The requests that
+//! arrive during a large count share the result of the next one.
 
-use std::{collections::HashSet, sync::Arc};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::SeqCst},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use smallvec::SmallVec;
 
 use super::{
-    Keyspace, ScanRequest,
+    Keyspace,
     query::Recipients,
-    tally::{OwnerReply, Quorum, SlotTally, Tally},
+    tally::{Quorum, SlotTally, Tally},
 };
 use crate::{
     clock::Monotonic,
@@ -20,113 +30,152 @@ use crate::{
     key::Database,
     ring::slot::Vote,
     slot_set::SlotSet,
-    store::SlotCount,
+    store::{KeysWanted, SlotCount},
     survey::SurveyKind,
+    workers::yield_to_ready_tasks,
 };
 
-/// Disputed slots are listed only if they have at most this many keys of the database together.
-const NAMES_MAX: u64 = 10_000;
-/// Disputed slots are listed only if this node stores about this many values of all databases in them, or fewer.
-const ENTRIES_MAX: usize = 200_000;
+/// The number of keys in a page of a listing. A count is *large* if its disputed slots need more than one query.
+const PAGE_KEYS: usize = 4096;
 
 /// The owners' counts of one slot.
 type Answers = SmallVec<(SlotCount, Vote), 3>;
 
+/// The large counts of a node.
+#[derive(Default)]
+pub(super) struct LargeCounts {
+    /// The number of large counts that have begun.
+    pub(super) begun: AtomicU64,
+    /// The last result for each database. A large count holds the lock while it runs.
+    results: tokio::sync::Mutex<BTreeMap<Database, LargeCount>>,
+}
+
+struct LargeCount {
+    /// The number of large counts that began before this one.
+    number: u64,
+    within: Option<Arc<SlotSet>>,
+    keys: u64,
+}
+
+/// The result of comparing the owners' counts.
+struct PartialCount {
+    /// The number of keys in the slots that are not disputed.
+    keys: u64,
+    disputed: SlotSet,
+    is_large: bool,
+}
+
 impl Keyspace {
-    /// Number of keys in a database.
+    /// Number of keys in a database. It is exact if no write is in flight. Each query gets the time that is now left until
+    /// `deadline`, so a count with several queries can end later.
     ///
     /// # Errors
-    /// [`RequestError`] if no owner of any slot answers.
+    /// [`RequestError`] if a slot has no read quorum.
     pub async fn count(
         &self,
         database: Database,
         deadline: Monotonic,
     ) -> Result<u64, RequestError> {
-        let clock = &self.context.clock;
-        let halfway = || deadline - deadline.saturating_sub(clock.monotonic()) / 2;
-        let snapshot = self.context.map.snapshot.load();
-        let slots = snapshot.slots().filter(|slot| self.covers(*slot));
-        let mut tally = self.tally(Quorum::Reachable, slots)?;
-        if tally.slots.is_empty() && self.within.is_some() {
-            return Ok(0);
+        let timeout = deadline.saturating_sub(self.context.clock.monotonic());
+        let earlier = self.large_counts.begun.load(SeqCst);
+        let mut partial = self.compare_counts(database, timeout).await?;
+        if !partial.is_large {
+            return self.complete_count(partial, database, timeout).await;
         }
-        let subject = SurveyKind::Count(database);
-        self.query(&mut tally, Recipients::All, &subject, halfway())
-            .await;
-        let (mut exact, mut estimate, mut unanswered) = (0, 0, 0);
-        let mut disputed = SlotSet::new();
-        for (slot_tally, mut answers) in tally.slots.iter().zip(answers_by_slot(&tally)) {
-            if let Some(keys) = agreed_count(&tally, slot_tally, &answers) {
-                exact += u64::from(keys);
-                continue;
-            }
-            disputed.insert(slot_tally.slot);
-            answers.sort_unstable_by_key(|(count, _)| count.keys);
-            match answers.get(answers.len() / 2) {
-                Some((median, _)) => estimate += u64::from(median.keys),
-                None => unanswered += 1,
-            }
+        let mut results = self.large_counts.results.lock().await;
+        // A count that began before this request may lack a write that the client has seen.
+        let is_usable = |it: &&LargeCount| it.number >= earlier && it.within == self.within;
+        if let Some(shared) = results.get(&database).filter(is_usable) {
+            return Ok(shared.keys);
         }
-        // A slot without an answer counts as much as the other slots on average.
-        let answered = tally.slots.len() as u64 - unanswered;
-        let missing = ((exact + estimate) * unanswered).checked_div(answered);
-        estimate += missing.ok_or(RequestError::NoQuorum {
-            answered: 0,
-            needed: 1,
-        })?;
-        let entries =
-            self.context.store.stats().entries * disputed.len() / snapshot.slots().count();
-        if disputed.is_empty() || estimate > NAMES_MAX || entries > ENTRIES_MAX {
-            return Ok(exact + estimate);
-        }
-        let disputed = self.within(Arc::new(disputed));
-        let listed = disputed.count_names(database, halfway()).await;
-        Ok(exact + listed.unwrap_or(estimate))
+        let number = self.large_counts.begun.fetch_add(1, SeqCst);
+        // The requests that share this result may have arrived after the first comparison.
+        partial = self.compare_counts(database, timeout).await?;
+        let keys = self.complete_count(partial, database, timeout).await?;
+        let result = LargeCount {
+            number,
+            within: self.within.clone(),
+            keys,
+        };
+        results.insert(database, result);
+        Ok(keys)
     }
 
-    async fn count_names(
+    /// Asks the owners for their counts. Writes in flight cause short disputes, so a large count asks about the disputed
+    /// slots again for as long as each query halves their number.
+    async fn compare_counts(
         &self,
         database: Database,
-        deadline: Monotonic,
-    ) -> Result<u64, RequestError> {
-        // Consecutive pages may repeat a key.
-        let (mut names, mut next) = (HashSet::new(), Some(0));
-        while let Some(cursor) = next {
-            let request = ScanRequest {
-                database,
-                prefix: Bytes::new(),
-                cursor,
-                keys_max: ENTRIES_MAX,
-                deadline,
-            };
-            let page = self.scan(request).await?;
-            names.extend(page.keys);
-            next = page.next_cursor;
+        timeout: Duration,
+    ) -> Result<PartialCount, RequestError> {
+        let slots_per_query = self.slots_to_query(PAGE_KEYS)?;
+        let snapshot = self.context.map.snapshot.load();
+        let mut disputed: SlotSet = snapshot.slots().filter(|it| self.covers(*it)).collect();
+        let (subject, mut keys) = (SurveyKind::Count(database), 0);
+        loop {
+            let mut tally = self.tally(Quorum::Reachable, disputed.iter())?;
+            let deadline = self.context.clock.monotonic() + timeout / 2;
+            self.query(&mut tally, Recipients::All, &subject, deadline)
+                .await;
+            for (slot_tally, answers) in tally.slots.iter().zip(answers_by_slot(&tally)) {
+                if let Some(agreed) = agreed_count(&tally, slot_tally, &answers) {
+                    keys += u64::from(agreed);
+                    disputed.remove(slot_tally.slot);
+                }
+            }
+            let is_large = disputed.len() > slots_per_query;
+            if !is_large || disputed.len() * 2 > tally.slots.len() {
+                return Ok(PartialCount {
+                    keys,
+                    disputed,
+                    is_large,
+                });
+            }
         }
-        Ok(names.len() as u64)
+    }
+
+    /// Adds the keys of the disputed slots. Keeps one page in memory at a time.
+    async fn complete_count(
+        &self,
+        partial: PartialCount,
+        database: Database,
+        timeout: Duration,
+    ) -> Result<u64, RequestError> {
+        let mut keys = partial.keys;
+        if partial.disputed.is_empty() {
+            return Ok(keys);
+        }
+        let disputed = self.within(Arc::new(partial.disputed));
+        let slots = self.slots_to_query(PAGE_KEYS)?;
+        // The cursor is a position, so no page repeats a key.
+        let mut wanted = KeysWanted {
+            database,
+            prefix: Bytes::new(),
+            cursor: 0,
+            keys_max: PAGE_KEYS,
+        };
+        loop {
+            let deadline = self.context.clock.monotonic() + timeout;
+            // Without the box, the futures of callers nest deeper than the compiler's recursion limit.
+            let page = disputed.list(&wanted, slots, deadline).boxed().await?;
+            keys += page.keys.len() as u64;
+            let Some(next) = page.next_cursor else {
+                return Ok(keys);
+            };
+            wanted.cursor = next;
+            // A single node answers without waiting.
+            yield_to_ready_tasks().await;
+        }
     }
 }
 
-/// The answers for each slot of the tally. If an owner has reported only an estimate of its total, its slots share it evenly.
+/// The answers for each slot of the tally. An owner that has only an estimate of its total reports no slots.
 fn answers_by_slot(tally: &Tally) -> Vec<Answers> {
     let mut answers = vec![Answers::new(); tally.slots.len()];
-    for OwnerReply {
-        indices, result, ..
-    } in &tally.replies
-    {
-        let voting = result.votes.iter().flatten().count() as u64;
-        let total_before = |slots| result.count.saturating_mul(slots) / voting;
-        let votes = indices.iter().zip(&result.votes).enumerate();
-        let votes = votes.filter_map(|(at, (index, vote))| Some((at, *index, (*vote)?)));
-        for (number, (at, index, vote)) in (0..).zip(votes) {
-            let count = match result.digests.get(at) {
-                Some(raw) => SlotCount::from_raw(*raw),
-                None => SlotCount {
-                    keys: (total_before(number + 1) - total_before(number)) as u32,
-                    digest: None,
-                },
-            };
-            answers[index].push((count, vote));
+    for reply in &tally.replies {
+        let counts = reply.result.digests.iter().zip(&reply.result.votes);
+        for (index, (raw, vote)) in reply.indices.iter().zip(counts) {
+            answers[*index].extend(vote.map(|vote| (SlotCount::from_raw(*raw), vote)));
         }
     }
     answers

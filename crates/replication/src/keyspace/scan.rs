@@ -116,7 +116,7 @@ impl Keyspace {
 
     /// Estimates how many slots to query to find `keys` keys, from the number of entries per slot on this node. If this
     /// node has no entries, returns the number of all slots.
-    fn slots_to_query(&self, keys: usize) -> Result<usize, Unavailable> {
+    pub(super) fn slots_to_query(&self, keys: usize) -> Result<usize, Unavailable> {
         let snapshot = self.context.map.snapshot.load();
         let first = snapshot
             .configuration(Slot(0))
@@ -130,7 +130,7 @@ impl Keyspace {
     }
 
     /// Lists keys of up to `slots` slots, starting at the cursor.
-    async fn list(
+    pub(super) async fn list(
         &self,
         wanted: &KeysWanted,
         slots: usize,

@@ -1,7 +1,7 @@
 //! Tests scans, flushes and counts in a cluster of three nodes within one process. Each node owns all slots, and the
 //! first node coordinates. The clock is simulated, and advances only when a task sleeps.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use shard_cache_membership::identity::NodeId;
 
@@ -243,6 +243,45 @@ async fn a_large_count_is_exact_although_owners_differ() {
     assert_eq!(world.count().await, 12_001);
 }
 
+/// Stores `count` keys so that all owners differ in each slot. Each owner lacks 100 of them, until a read repairs it.
+fn store_with_disputes(world: &TestCluster, prefix: &str, count: usize) {
+    for number in 0..count {
+        let lacking = (number < 300).then(|| ALL[number % 3]);
+        for node in ALL.into_iter().filter(|it| Some(*it) != lacking) {
+            let store = world.peers.store(node);
+            store.merge(
+                &key(&format!("{prefix}-{number}")),
+                record(Duration::ZERO),
+                0,
+            );
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_large_count_is_exact_although_all_slots_are_disputed() {
+    let world = TestCluster::new();
+    store_with_disputes(&world, "key", 12_300);
+    assert_eq!(world.count().await, 12_300);
+}
+
+#[tokio::test]
+async fn requests_that_arrive_during_a_large_count_share_the_next_one() {
+    let world = TestCluster::new();
+    store_with_disputes(&world, "key", 12_300);
+    let begun = || (world.keyspace.large_counts.begun).load(Ordering::SeqCst);
+    let later = async {
+        while begun() == 0 {
+            tokio::task::yield_now().await;
+        }
+        store_with_disputes(&world, "late", 300);
+        tokio::join!(world.count(), world.count(), world.count())
+    };
+    let (_, counts) = tokio::join!(world.count(), later);
+    assert_eq!(counts, (12_600, 12_600, 12_600));
+    assert_eq!(begun(), 2);
+}
+
 #[tokio::test]
 async fn cursors_fit_into_floats() {
     let world = TestCluster::new();
@@ -302,6 +341,8 @@ async fn scans_work_with_one_owner_offline_but_not_with_two() {
     let request = world.request(0, 10);
     let refused = world.keyspace.scan(request).await.unwrap_err();
     assert_eq!(refused.reason(), "no_quorum");
+    let count = world.keyspace.count(Database::DEFAULT, world.deadline());
+    assert_eq!(count.await.unwrap_err().reason(), "no_quorum");
 }
 
 #[tokio::test]
