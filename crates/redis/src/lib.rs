@@ -19,7 +19,7 @@ pub mod scripts;
 pub mod wire;
 
 use shard_cache_core::{
-    collections, event, key, pattern, store, subscription, tree, update, version,
+    collections, event, key, pattern, slot_set, store, subscription, tree, update, version,
 };
 use shard_cache_rdb as rdb;
 use shard_cache_runtime::{clock, overload, security};

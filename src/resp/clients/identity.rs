@@ -61,7 +61,7 @@ pub(in crate::resp) fn authorize_question(
         | Question::FlushAll
         | Question::FlushScripts
         | Question::KillScripts => access.all_keys(),
-        Question::LoadScript(_) | Question::AreLoaded(_) => Ok(()),
+        Question::Copies { .. } | Question::LoadScript(_) | Question::AreLoaded(_) => Ok(()),
         Question::Channels(command) => match command {
             ChannelCommand::Publish(channel, _) | ChannelCommand::Reach(channel) => {
                 access.key(true, &Database::DEFAULT.stored(channel.name.clone()))

@@ -33,8 +33,8 @@ use crate::{
         commands::{
             call::{Call, ReplyLimit},
             command::{
-                About, BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand,
-                Plain, Question, ReplyMode, SessionCommand,
+                BlockingCall, ChannelCommand, Credentials, HelloOption, ParsedCommand, Plain,
+                Question, ReplyMode, SessionCommand,
             },
             entry::Caller,
             plain::plain,
@@ -288,16 +288,20 @@ impl Session {
             ParsedCommand::Call(call) => self.call(call).unwrap_or_else(answer),
             ParsedCommand::Block(blocking) => self.block(*blocking).unwrap_or_else(answer),
             ParsedCommand::Each(keys) => Step::Each(self.database, keys, self.next_caller()),
+            ParsedCommand::Cluster(Question::Copies {
+                replicas, timeout, ..
+            }) => {
+                if self.last_command == CommandId::EXEC {
+                    self.count_copies(replicas)
+                } else {
+                    self.wait_for_copies(replicas, timeout)
+                }
+            }
             ParsedCommand::Cluster(question) => {
                 // Later commands depend on the setting when they are parsed.
                 self.ends_batch |= matches!(question, Question::SetEvents(_));
                 self.partial_pubsub(&question)
                     .unwrap_or(Step::Ask(self.database, question))
-            }
-            ParsedCommand::Node(About::Replicas(replicas, timeout))
-                if self.last_command != CommandId::EXEC =>
-            {
-                self.wait_for_copies(replicas, timeout)
             }
             ParsedCommand::Node(question) => Step::Answer(node_commands::answer(
                 &self.port,

@@ -5,7 +5,7 @@ use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 use bytes::Bytes;
 use futures_util::future::join_all;
 
-use super::{errors::refused, requests::Requests};
+use super::{copies, errors::refused, requests::Requests};
 use crate::{
     clock::Monotonic,
     coordinator::{Command, CommandResult},
@@ -75,6 +75,11 @@ impl Requests {
                     self.route.guard.repeat_on_keyspace(deadline, count).await
                 });
                 count.await.map(Reply::count)
+            }
+            Question::Copies {
+                replicas, slots, ..
+            } => {
+                return Box::pin(copies::count(&self.route.port, replicas, slots)).await;
             }
             Question::DataId => {
                 let id = self.ask_keyspace(Op::Scan, async |deadline| {

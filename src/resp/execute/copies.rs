@@ -1,6 +1,6 @@
 //! WAIT: waits until enough owners have stored the earlier writes of a connection.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use crate::{
     key::Slot,
@@ -12,6 +12,10 @@ use crate::{
 
 /// If a connection has written more often, WAIT covers all slots.
 const LISTED_MAX: usize = 16;
+/// A WAIT that must not block repeats its query for this long, because any client's write in flight hides an owner's copies.
+const IN_FLIGHT_TIME: Duration = Duration::from_millis(10);
+/// If such a WAIT has no result after this time, as on a node that is joining, it counts only the write quorum.
+const COUNT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The slots of some writes.
 #[derive(Clone, Copy, Default)]
@@ -53,14 +57,34 @@ impl WrittenSlots {
         Some(self.listed.get(..self.count)?.iter().copied().map(Slot))
     }
 
-    /// The part of a key space that has the slots. Without writes, any slot shows how many owners are reachable.
-    fn part_of(&self, keyspace: &Keyspace) -> Keyspace {
-        let Some(slots) = self.slots() else {
-            return keyspace.clone();
-        };
-        let slots = slots.chain((self.count == 0).then_some(Slot(0)));
-        keyspace.within(Arc::new(SlotSet::from_iter(slots)))
+    /// The slots to ask about. `None` stands for all slots. Without writes, any slot shows how many owners are reachable.
+    pub(in crate::resp) fn to_set(self) -> Option<Arc<SlotSet>> {
+        let slots = self.slots()?.chain((self.count == 0).then_some(Slot(0)));
+        Some(Arc::new(SlotSet::from_iter(slots)))
     }
+}
+
+/// The part of the key space that has these slots. `None` stands for all slots.
+fn part_of(port: &Port, slots: Option<Arc<SlotSet>>) -> Keyspace {
+    let keyspace = &port.guard.keyspace;
+    slots.map_or_else(|| keyspace.clone(), |it| keyspace.within(it))
+}
+
+/// Executes WAIT in a transaction or a script. Returns the number of replicas that have the writes to these slots now.
+pub(super) async fn count(port: &Port, replicas: i64, slots: Option<Arc<SlotSet>>) -> Reply {
+    let clock = &port.guard.clock;
+    let (until, mut present) = (clock.monotonic() + IN_FLIGHT_TIME, 0);
+    let keyspace = part_of(port, slots);
+    let counted = keyspace.await_copies(|found| {
+        present = found.count.saturating_sub(1);
+        found.is_complete || i64::from(present) >= replicas || clock.monotonic() >= until
+    });
+    tokio::select! {
+        biased;
+        () = counted => {}
+        () = clock.sleep(COUNT_TIMEOUT) => present = port.guard.coordinator.acknowledging_owners().saturating_sub(1),
+    }
+    Reply::count(present)
 }
 
 /// A WAIT that is ready to be executed.
@@ -82,7 +106,7 @@ impl AwaitedCopies {
         let keyspace = {
             let mut unconfirmed = lock(&self.unconfirmed);
             unconfirmed.merge(&self.recent);
-            unconfirmed.part_of(&port.guard.keyspace)
+            part_of(port, unconfirmed.to_set())
         };
         let mut copies = port.guard.coordinator.acknowledging_owners();
         let enough = keyspace.await_copies(|found| {

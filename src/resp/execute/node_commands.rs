@@ -25,12 +25,6 @@ pub(in crate::resp) fn answer(port: &Port, client: Option<&Client>, question: Ab
         }
         About::Config(patterns) => settings::reply(port, kind, &patterns),
         About::Fixed(reply) => reply,
-        About::Replicas(..) => Reply::count(
-            port.guard
-                .coordinator
-                .acknowledging_owners()
-                .saturating_sub(1),
-        ),
         About::CommandCount => Reply::count(rows().count()),
         About::Commands(None) => Reply::Array(rows().map(command_info::describe).collect()),
         About::Commands(Some(names)) => {

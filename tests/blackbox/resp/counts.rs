@@ -61,11 +61,26 @@ async fn wait_counts_the_owners_that_have_stored_the_writes() {
     let sets = String::from_iter((0..50).map(|it| format!("SET key{it} v\r\n")));
     connection.expect(sets, "+OK\r\n".repeat(50)).await;
     connection.expect("WAIT 2 0\r\n", ":2\r\n").await;
+    let queued = "MULTI\r\nWAIT 2 0\r\nEXEC\r\n";
+    let with_key = "MULTI\r\nEXISTS none\r\nWAIT 2 0\r\nEXEC\r\n";
+    let script = "EVAL \"return redis.call('WAIT', 2, 0)\" 0\r\n";
+    let without_blocking = |count: u8| {
+        let replies = [
+            format!("+OK\r\n+QUEUED\r\n*1\r\n:{count}\r\n"),
+            format!("+OK\r\n+QUEUED\r\n+QUEUED\r\n*2\r\n:0\r\n:{count}\r\n"),
+            format!(":{count}\r\n"),
+        ];
+        [queued, with_key, script].into_iter().zip(replies)
+    };
+    for (commands, replies) in without_blocking(2) {
+        connection.expect(commands, replies).await;
+    }
     cluster[2].freeze();
     let late = "SET late v\r\nWAIT 2 100\r\n";
     connection.expect(late, "+OK\r\n:1\r\n").await;
-    let queued = "MULTI\r\nWAIT 2 0\r\nEXEC\r\n";
-    (connection.expect(queued, "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n")).await;
+    for (commands, replies) in without_blocking(1) {
+        connection.expect(commands, replies).await;
+    }
     connection.expect("WAIT 2 0\r\n", "").await;
     cluster[2].thaw();
     connection.expect("", ":2\r\n").await;

@@ -10,6 +10,7 @@ use crate::{
     key::Database,
     pattern::Pattern,
     security::TokenHash,
+    slot_set::SlotSet,
     subscription::{Topic, TopicKind},
     wire::{
         fault::Fault,
@@ -106,6 +107,14 @@ pub enum Question {
     Keys(Pattern),
     RandomKey,
     Count,
+    /// WAIT. As a question, it does not block.
+    Copies {
+        replicas: i64,
+        /// `None` if it is unlimited.
+        timeout: Option<Duration>,
+        /// The slots of the connection's writes. `None` stands for all slots.
+        slots: Option<Arc<SlotSet>>,
+    },
     DataId,
     Backup(Box<BackupCommand>),
     Flush,
@@ -215,8 +224,6 @@ pub enum About {
     /// The descriptions of these commands, or of all.
     Commands(Option<Vec<String>>),
     CommandCount,
-    /// WAIT, with the number of replicas to wait for, and the timeout unless it is unlimited.
-    Replicas(i64, Option<Duration>),
     /// A fixed reply.
     Fixed(Reply),
 }

@@ -58,11 +58,11 @@ pub(crate) const GROUPS: &[Group] = &[
         differences: "Only the listed subcommands and `HELP` exist. `CONFIG SET` changes only [`notify-keyspace-events`](redis-messages.md#keyspace-notifications). Client ids are large numbers, and are valid only at the node that has issued them. See [client-side caching](redis-messages.md#client-side-caching) for `CLIENT TRACKING`. `CLIENT LIST` and `CLIENT KILL` cover [the clients of the node that replies](redis-monitoring.md#clients). `COMMAND` describes commands in the format of Redis 6.", },
     Group {
         commands: &[other("wait", 3, |command| {
-            let wanted = integer(command.get(1))?;
+            let replicas = integer(command.get(1))?;
             let timeout = blocking::timeout_of(integer(command.get(2)).map_err(|_| Fault::Other("ERR timeout is not an integer or out of range"))? as f64)?;
-            Ok(ParsedCommand::Node(About::Replicas(wanted, timeout)))
+            Ok(ParsedCommand::Cluster(Question::Copies { replicas, timeout, slots: None }))
         })],
-        differences: "Returns the number of owners that have stored the connection's writes, minus one. Each write has reached a quorum before its reply. In a transaction or a script, `WAIT` returns the size of that quorum minus one. `WAITAOF` does not exist.",
+        differences: "Returns the number of owners that have stored the connection's writes, minus one. Each write has reached a quorum before its reply. In a transaction or a script, `WAIT` returns the present number and does not block. `WAITAOF` does not exist.",
     },
 ];
 

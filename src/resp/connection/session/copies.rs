@@ -8,14 +8,14 @@ use super::Session;
 use crate::{
     key::{Database, Key},
     resp::{
-        commands::command::{Keys, ParsedCommand, Plain},
+        commands::command::{Keys, ParsedCommand, Plain, Question},
         execute::{
             blocking::Blocked,
             copies::{AwaitedCopies, WrittenSlots},
             step::Step,
         },
     },
-    sync::Mutex,
+    sync::{Mutex, lock},
 };
 
 #[derive(Default)]
@@ -59,8 +59,24 @@ impl Session {
         }
     }
 
+    /// Executes WAIT in a transaction.
+    pub(super) fn count_copies(&self, replicas: i64) -> Step {
+        let mut written = self.writes.recent;
+        if let Some(unconfirmed) = &self.writes.unconfirmed {
+            written.merge(&lock(unconfirmed));
+        }
+        let question = Question::Copies {
+            replicas,
+            timeout: None,
+            slots: written.to_set(),
+        };
+        Step::Ask(self.database, question)
+    }
+
     /// Executes WAIT outside a transaction.
     pub(super) fn wait_for_copies(&mut self, replicas: i64, timeout: Option<Duration>) -> Step {
+        // The slots of `recent` reach `unconfirmed` only when this WAIT starts, and a later transaction may need them.
+        self.ends_batch = true;
         let copies = AwaitedCopies {
             replicas,
             recent: std::mem::take(&mut self.writes.recent),

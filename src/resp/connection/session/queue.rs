@@ -7,7 +7,7 @@ use crate::{
     frontend::transit::Overdraft,
     resp::{
         Port,
-        commands::command::{ParsedCommand, SessionCommand},
+        commands::command::{ParsedCommand, Question, SessionCommand},
         execute::{
             queued_memory::QueueShare,
             transaction_limits::{COMMAND_BYTES, PARTS_MAX, TRANSACTION_BYTES_MAX},
@@ -33,9 +33,9 @@ pub(super) enum Effect {
 impl Effect {
     fn of(command: &ParsedCommand) -> Self {
         match command {
-            ParsedCommand::Node(_) | ParsedCommand::Session(SessionCommand::Select(_)) => {
-                Self::None
-            }
+            ParsedCommand::Node(_)
+            | ParsedCommand::Cluster(Question::Copies { .. })
+            | ParsedCommand::Session(SessionCommand::Select(_)) => Self::None,
             ParsedCommand::Call(call) if !call.is_write => Self::Reads,
             ParsedCommand::Call(call) if call.is_delete() => Self::Deletes,
             _ => Self::Other,

@@ -261,7 +261,7 @@ impl Keyspace {
                 Reply::Array(channels.iter().flat_map(zero).collect())
             }
             Question::RandomKey => Reply::Null,
-            Question::Count | Question::Channels(_) => Reply::Integer(0),
+            Question::Count | Question::Copies { .. } | Question::Channels(_) => Reply::Integer(0),
             _ => return NOT_ALLOWED.into(),
         };
         // RANDOMKEY reads a whole page of keys, because the script may have deleted some of them.
