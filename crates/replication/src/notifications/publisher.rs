@@ -39,6 +39,8 @@ pub(super) struct Publisher {
     alive_since: Option<Duration>,
     /// Whether the present silence has been reported as a loss.
     is_reported: bool,
+    /// Whether gossip listed the peer as alive at the last check.
+    was_alive: bool,
 }
 
 impl Publisher {
@@ -107,11 +109,18 @@ impl Publisher {
         }
     }
 
-    /// Gives up on a peer that has been silent for [`REPEAT_TIME`].
+    /// Gives up on a peer that has been silent for [`REPEAT_TIME`]. If other members still reach the peer, later subscribers
+    /// miss its messages too. The end of the peer in gossip is therefore a further loss.
     pub(super) fn check_silence(&mut self, is_alive: bool, now: Duration) -> Option<Loss> {
         self.alive_since = (is_alive && self.has_ended).then(|| self.alive_since.unwrap_or(now));
         self.has_ended &= self.alive_since.is_none_or(|it| now < it + ALIVE_TIME);
-        let is_lost = !self.has_ended && !self.is_reported && now >= self.contact + REPEAT_TIME;
+        let has_vanished = std::mem::replace(&mut self.was_alive, is_alive) && !is_alive;
+        let is_due = if self.is_reported {
+            has_vanished
+        } else {
+            now >= self.contact + REPEAT_TIME
+        };
+        let is_lost = is_due && !self.has_ended;
         self.is_reported |= is_lost;
         is_lost.then_some(Loss::All)
     }
@@ -153,6 +162,16 @@ mod tests {
         );
         let checks = [69_000, 70_000, 200_000].map(|it| publisher.check_silence(false, at(it)));
         assert_eq!(checks, [None, Some(Loss::All), None]);
+    }
+
+    #[test]
+    fn a_peer_that_ends_behind_a_broken_link_loses_the_messages_of_later_subscribers() {
+        let mut publisher = answered(false);
+        assert_eq!(publisher.check_silence(true, at(61_000)), Some(Loss::All));
+        publisher.note_no_subscribers(at(61_100));
+        assert_eq!(publisher.check_silence(true, at(70_000)), None);
+        assert_eq!(publisher.check_silence(false, at(80_000)), Some(Loss::All));
+        assert_eq!(publisher.check_silence(false, at(200_000)), None);
     }
 
     #[test]
