@@ -6,6 +6,7 @@
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
+//! - `writes`: the keys that clients write while a transaction flushes.
 
 mod backup;
 mod copies;
@@ -17,6 +18,7 @@ mod scan;
 mod tally;
 #[cfg(test)]
 mod tests;
+mod writes;
 
 use std::sync::Arc;
 
@@ -25,6 +27,7 @@ use bytes::Bytes;
 pub use self::{
     backup::{BackupError, ChangedKeys, Cut},
     copies::Copies,
+    writes::{JournalGap, WriteJournals},
 };
 use crate::{
     clock::Monotonic,

@@ -1,4 +1,4 @@
-//! A *journal* collects the keys that change on this node while a backup runs.
+//! A *journal* collects the keys that change on this node while a backup runs, or while a transaction flushes.
 
 use std::collections::BTreeSet;
 

@@ -2,6 +2,7 @@
 
 mod all_keys;
 mod kills;
+mod phantoms;
 mod reads;
 mod tracking;
 
@@ -163,9 +164,17 @@ impl<'a> GroupAttempt<'a> {
         if has_questions {
             self.change_flush_markers(&mut state.workspace);
         }
-        let events = std::mem::take(&mut state.events);
-        let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
-        self.commit(state).await?;
+        let mut events = std::mem::take(&mut state.events);
+        let has_flushed = has_questions && Self::has_flushed(group, &results);
+        let reports_phantoms = has_flushed && group.first().caller.has_events;
+        let open = (!events.is_empty() || reports_phantoms)
+            .then(|| route.guard.notifications.begin_write());
+        if has_flushed {
+            let phantoms = Box::pin(self.commit_flush(state.workspace.take_keys(true))).await?;
+            events.extend(phantoms.into_iter().map(|key| (key, "del")));
+        } else {
+            self.commit(state).await?;
+        }
         if open.is_some() {
             self.publish(events);
         }
