@@ -6,7 +6,7 @@
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
-//! - `writes`: the keys that clients write while a transaction flushes.
+//! - `writes`: follows and pauses the writes of clients while a transaction flushes.
 
 mod backup;
 mod copies;
@@ -27,7 +27,7 @@ use bytes::Bytes;
 pub use self::{
     backup::{BackupError, ChangedKeys, Cut},
     copies::Copies,
-    writes::{JournalGap, WriteJournals},
+    writes::{JournalGap, PausedWrites, WriteJournals},
 };
 use crate::{
     clock::Monotonic,

@@ -1,22 +1,30 @@
-//! Follows the writes of all clients for a transaction that flushes a database. It uses the journals of backups, but
-//! tolerates members that do not answer.
+//! Follows and pauses the writes of all clients for a transaction that flushes a database. It uses the journals and the pause of
+//! backups, but tolerates members that do not answer.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
+use tokio::sync::oneshot;
 
 use super::{Keyspace, query::NEAREST_WAIT_MAX};
 use crate::{
     protocol::Feature,
     ring::RingMember,
-    survey::{JournalStep, Survey, SurveyKind},
+    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
 };
 
 /// How long a call waits for the members that it needs.
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum number of pages that one call takes from a journal. A full journal has half as many.
 const PAGES_MAX: usize = 64;
+/// The time between two requests for a pause. Writes are not delayed between the end of a pause and the next request.
+const PAUSE_RENEWAL: Duration = Duration::from_millis(10);
+
+/// Until this is dropped, the members begin one pause of writes after another. A write waits for only one of them.
+pub struct PausedWrites {
+    _resume: oneshot::Sender<()>,
+}
 
 /// Writes may be unknown, because too many members have failed to answer, or their journals have ended.
 #[derive(Debug)]
@@ -32,12 +40,61 @@ pub struct WriteJournals<'a> {
 }
 
 impl Keyspace {
+    /// Pauses writes on this node and the reachable members. No journal may have this `id`.
+    #[must_use]
+    pub fn pause_writes(&self, id: u64) -> PausedWrites {
+        let mut members = self.reachable_peers();
+        if !self.has_journals() {
+            members.clear();
+        }
+        members.push(self.own_member());
+        let (keyspace, (resume, resumed)) = (self.clone(), oneshot::channel());
+        let pausing = async move {
+            let (keyspace, members) = (&keyspace, &members);
+            let renew = move |member: RingMember| async move {
+                loop {
+                    keyspace.ask_member(member, id, JournalStep::Pause).await;
+                    keyspace.context.clock.sleep(PAUSE_RENEWAL).await;
+                }
+            };
+            let renewals = Vec::from_iter(members.iter().copied().map(renew));
+            tokio::select! {
+                biased;
+                _dropped = resumed => {}
+                _never = join_all(renewals) => {}
+            }
+            let resume = move |member| keyspace.ask_member(member, id, JournalStep::Resume);
+            let resumes = Vec::from_iter(members.iter().copied().map(resume));
+            join_all(resumes).await;
+        };
+        // The transaction keeps its own thread busy, which would delay the timers.
+        (self.context.workers).spawn("pause_writes", Box::pin(pausing));
+        PausedWrites { _resume: resume }
+    }
+
+    fn has_journals(&self) -> bool {
+        Feature::Safeguards.is_supported_by_all(&self.context.view.borrow())
+    }
+
+    async fn ask_member(
+        &self,
+        member: RingMember,
+        id: u64,
+        step: JournalStep,
+    ) -> Option<SurveyResult> {
+        let (context, survey) = (&self.context, survey(id, step));
+        match member.node_id == context.own {
+            true => Some(context.replica.survey(&survey, context.clock.now())),
+            false => context.transport.survey(member, survey).await.ok(),
+        }
+    }
+
     /// Begins journals with a unique `id`. Returns `None` if a member has release 1.0.0.
     ///
     /// # Errors
     /// [`JournalGap`]
     pub async fn begin_journals(&self, id: u64) -> Result<Option<WriteJournals<'_>>, JournalGap> {
-        if !Feature::Safeguards.is_supported_by_all(&self.context.view.borrow()) {
+        if !self.has_journals() {
             return Ok(None);
         }
         let mut asked = self.reachable_peers();
@@ -56,18 +113,14 @@ impl Keyspace {
 
 impl WriteJournals<'_> {
     /// Returns the stored form of each key that a quorum has written or locked since the previous call, and possibly further
-    /// keys. With `pauses`, the members delay new writes of their clients, as at the end of a backup.
+    /// keys.
     ///
     /// # Errors
     /// [`JournalGap`]
-    pub async fn take(&mut self, pauses: bool) -> Result<Vec<Bytes>, JournalGap> {
-        let step = match pauses {
-            true => JournalStep::Pause,
-            false => JournalStep::Take,
-        };
+    pub async fn take(&mut self) -> Result<Vec<Bytes>, JournalGap> {
         let mut keys = Vec::new();
         for _ in 0..PAGES_MAX {
-            if !self.ask(step, &mut keys).await? {
+            if !self.ask(JournalStep::Take, &mut keys).await? {
                 return Ok(keys);
             }
         }
@@ -79,10 +132,7 @@ impl WriteJournals<'_> {
         let (keyspace, id) = (self.keyspace, self.id);
         let context = &keyspace.context;
         let answer_of = move |(member, page): (RingMember, u64)| async move {
-            let result = match member.node_id == context.own {
-                true => Some((context.replica).survey(&survey(id, step), context.clock.now())),
-                false => (context.transport.survey(member, survey(id, step)).await).ok(),
-            };
+            let result = keyspace.ask_member(member, id, step).await;
             (member, result.filter(|it| it.count == page))
         };
         let members = std::mem::take(&mut self.intact).into_iter();

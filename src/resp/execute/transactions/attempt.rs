@@ -18,6 +18,7 @@ use crate::{
     coordinator::transaction::{self, Locking, Need, TransactionOptions},
     event::Event,
     key::Key,
+    keyspace::PausedWrites,
     resp::{
         execute::{
             requests::Requests,
@@ -70,6 +71,8 @@ pub(super) struct GroupAttempt<'a> {
     tracked: Vec<TrackedRequest<'a>>,
     /// The node's number of kills when the attempt began.
     kills: u64,
+    /// Set while a flush pauses the writes of other clients.
+    pause: Option<PausedWrites>,
 }
 
 impl<'a> GroupAttempt<'a> {
@@ -89,6 +92,7 @@ impl<'a> GroupAttempt<'a> {
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
             kills: requests.route.port.busy_scripts.kills(),
+            pause: None,
         }
     }
 
@@ -130,6 +134,7 @@ impl<'a> GroupAttempt<'a> {
         let has_questions = group.first().has_questions();
         if has_questions {
             self.request_flush_markers(&mut state.workspace);
+            self.pause_for_repeated_flush();
         }
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;

@@ -20,7 +20,7 @@ use crate::{
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
-    workers::yield_to_ready_tasks,
+    workers::yield_to_sockets,
 };
 
 /// Only the version of a flush marker matters, so its value expires.
@@ -140,8 +140,8 @@ impl GroupAttempt<'_> {
                 return Ok(());
             };
             options.cursor = cursor;
-            // A single node answers without waiting.
-            yield_to_ready_tasks().await;
+            // A single node answers without waiting, so the timer that renews the leases would not fire.
+            yield_to_sockets().await;
         }
     }
 

@@ -20,6 +20,24 @@ impl From<JournalGap> for Unfinished {
 }
 
 impl GroupAttempt<'_> {
+    /// Pauses writes if an earlier attempt has failed after its scan. Otherwise each attempt would find more keys.
+    pub(super) fn pause_for_repeated_flush(&mut self) {
+        let has_scanned = self.plan.waiting_since.is_some() && !self.plan.keys.is_empty();
+        if has_scanned && self.group.first().flushed_databases().next().is_some() {
+            self.pause_writes();
+        }
+    }
+
+    fn pause_writes(&mut self) {
+        let (keyspace, id) = (&self.requests.route.guard.keyspace, !self.journal_id());
+        self.pause.get_or_insert_with(|| keyspace.pause_writes(id));
+    }
+
+    const fn journal_id(&self) -> u64 {
+        let id = self.transaction.id();
+        id.stamp.raw() ^ id.writer
+    }
+
     /// Returns the phantoms whose values it has deleted.
     pub(super) async fn commit_flush(
         &mut self,
@@ -37,6 +55,7 @@ impl GroupAttempt<'_> {
             deleted = self.delete_phantoms(&mut staged, held) => deleted,
             never = renewal => match never {},
         };
+        self.pause = None;
         match deleted {
             Ok(_) => self.transaction.commit_staged(staged).await?,
             Err(_) => self.transaction.abort_staged(staged).await,
@@ -52,8 +71,7 @@ impl GroupAttempt<'_> {
     ) -> Result<Vec<Key>, Unfinished> {
         let route = &self.requests.route;
         let databases = Vec::from_iter(self.group.first().flushed_databases());
-        let id = self.transaction.id();
-        let journals = (route.guard.keyspace).begin_journals(id.stamp.raw() ^ id.writer);
+        let journals = (route.guard.keyspace).begin_journals(self.journal_id());
         let (mut journals, mut deleted) = (journals.await?, Vec::new());
         for round in 0..PHANTOM_ROUNDS_MAX {
             let mut phantoms = Vec::new();
@@ -67,7 +85,7 @@ impl GroupAttempt<'_> {
                 }
             }
             if let Some(journals) = &mut journals {
-                for stored in journals.take(round > 0 || !phantoms.is_empty()).await? {
+                for stored in journals.take().await? {
                     let is_flushed = databases.contains(&Database::of_stored(&stored).0);
                     let key = Key::new(stored);
                     phantoms.extend((is_flushed && held.insert(key.clone())).then_some(key));
@@ -77,6 +95,7 @@ impl GroupAttempt<'_> {
                 return Ok(deleted);
             }
             self.check_flushed_keys(held.len())?;
+            self.pause_writes();
             deleted.extend(self.transaction.stage_deletes(staged, &phantoms).await?);
         }
         Err(Unfinished::Fault(Fault::ContendedFlush))
