@@ -235,6 +235,7 @@ sim: ## Simulate 300 clusters for five minutes each with random faults, and chec
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --scarce --seeds 200 --minutes 1 --jobs 2 --twice-every 30
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --one-fault --seeds 100 --seconds 30 --jobs 2 --twice-every 30
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --replica-sets --seeds 200 --minutes 2 --jobs 2 --twice-every 30
+	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --local-reads --seeds 100 --minutes 1 --jobs 2 --twice-every 30
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- sweep --incidents --seeds 900 --jobs 2 --twice-every 31
 
 sim-disks: ## Like `sim`, with data directories, disk faults, and crashes of all nodes at once
@@ -275,11 +276,12 @@ sim-mutants: ## Plant known bugs in simulated nodes and in the models of disks a
 
 MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --
 WRITE_MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --bin write-model
-model: ## Model-check the reconfiguration of one slot and the writes of one key, also with planted bugs
+model: ## Model-check the reconfiguration of one slot, the writes of one key and local reads, also with planted bugs
 	$(MODEL) --seeds 200000
 	$(MODEL) --exhaustive --depth 7
 	$(MODEL) --mutants --seeds 400000
 	$(WRITE_MODEL)
+	$(CARGO) run --quiet --profile sim --locked --package slot-model --bin read-model
 
 bench: ## Run microbenchmarks of the store and the rest of the hot path (criterion)
 	$(CARGO) bench --locked --package shard-cache --features criterion --bench hot_path

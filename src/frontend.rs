@@ -28,6 +28,7 @@ pub(crate) mod rejections;
 pub mod request_guard;
 mod rewrites;
 pub(crate) mod socket;
+pub(crate) mod stable_changes;
 pub mod status;
 pub(crate) mod summary;
 pub mod transit;

@@ -174,6 +174,7 @@ fn request<M: KeyMessage + Message + Default>(bytes: &Bytes) {
         slowlog_threshold: Duration::from_millis(10),
         isolation: crate::config::Isolation::Atomic,
         reads: crate::config::Reads::Quorum,
+        resp_reads: crate::config::Reads::Quorum,
     };
     let window = Window {
         arrived: NOW.monotonic,

@@ -8,6 +8,7 @@
 //!
 //! [`node`] builds all components, and is the only module that knows them all.
 
+#![recursion_limit = "256"]
 #![allow(
     missing_docs,
     reason = "only this repository uses the library, and comments do not repeat names"

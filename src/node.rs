@@ -630,7 +630,8 @@ fn limits(config: &Config) -> Limits {
         max_batch_bytes: limits.max_batch_bytes,
         script_timeout: config.server.resp.script_timeout,
         isolation: config.server.resp.isolation,
-        reads: config.server.resp.reads,
+        reads: config.client.quorum.reads,
+        resp_reads: (config.server.resp.reads).unwrap_or(config.client.quorum.reads),
         slowlog_threshold: config.server.resp.slowlog_threshold,
         degrade: if config.quorum.degrade {
             Degrade::Accept

@@ -202,6 +202,17 @@ impl PeerParts {
             .link_operations
             .get(Direction::Received)
             .inc_by(requests.sum());
+        if batch.has_readers {
+            self.coordinator
+                .permits
+                .note_peer_with_readers(now.monotonic);
+        }
+        let awaits_permits = !batch.knows_readers
+            && !self
+                .coordinator
+                .permits
+                .note_old_release(now.monotonic)
+                .is_zero();
         let asks_for_clock = batch.operations.is_empty();
         let (operations, is_addressee) = (batch.operations, batch.receiver == self.queries.boot());
         if let Some(confirmed) = batch.confirmed.filter(|_| trusted && is_addressee) {
@@ -218,9 +229,18 @@ impl PeerParts {
                 _ if !trusted => OperationReply::Failed(Failure::Drift),
                 // A forward names no root, and may come from another cluster whose member had this address.
                 Ok(Operation {
-                    kind: Kind::Updates(_) | Kind::Sequence(_),
+                    kind: Kind::Updates(_) | Kind::Sequence(_) | Kind::Permit(_),
                     ..
                 }) if !is_addressee => OperationReply::Failed(Failure::NotFull),
+                // The sender repeats the operation, as after a change of owners.
+                Ok(Operation {
+                    kind:
+                        Kind::Write { .. }
+                        | Kind::Read { .. }
+                        | Kind::Reads { .. }
+                        | Kind::Transaction(_),
+                    ..
+                }) if awaits_permits => OperationReply::Failed(Failure::WrongConfig),
                 Ok(operation) => self.execute(operation, now),
                 Err(malformed) => {
                     self.log_malformed(malformed, now);
@@ -241,7 +261,9 @@ impl PeerParts {
     }
 
     fn execute(&self, operation: Operation, now: Now) -> OperationReply {
-        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) = operation.kind {
+        if let Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) | Kind::Permit(_) =
+            operation.kind
+        {
             return self.coordinator.receive(operation);
         }
         let (mut reply, staging) = (self.replica.handle(&operation, now), self.replica.staging());
@@ -294,7 +316,7 @@ impl PeerParts {
             durable_mark: epoch.0,
             log_failed: false,
             evicts_at_entries: self.replica.evicts_at_entries(),
-            hint_targets: self.coordinator.hint_targets(),
+            is_reader: self.coordinator.permits.is_reader(),
             round_trip_micros: self
                 .coordinator
                 .round_trip()

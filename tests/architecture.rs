@@ -39,6 +39,7 @@ envelope: collections value version
 event:
 key:
 named:
+owner_set:
 pattern:
 planted:
 protocol:
@@ -52,13 +53,14 @@ receipts: version
 slot_set: key
 intent: key patch tree value version
 store: collections envelope intent key planted receipts slot_set sync tree value version
-ring: key protocol slot_set time version
+permits: key slot_set time version
+ring: key owner_set protocol slot_set time version
 update: collections envelope store tree value version
 patch: tree value version
 proposal: intent key patch receipts ring store
-operation: intent key patch proposal receipts ring store time trace update version
+operation: intent key patch permits proposal receipts ring store time trace update version
 survey: key ring store version
-quorum: named operation ring store version
+quorum: named operation owner_set ring store version
 
 # runtime
 clock:
@@ -76,16 +78,16 @@ security: clock config pacer
 removal:
 wal: removal
 staging: wal
-replica: staging wal
-backlog:
-cluster_map: backlog
-transport: replica staging wal
+local_reads:
+replica: local_reads staging wal
+cluster_map:
+transport: local_reads replica staging wal
 context: cluster_map replica transport wal
 fetch: context staging transport
 hints: context replica staging transport
-slot_copy: cluster_map context hints removal replica staging transport wal
+slot_copy: cluster_map context hints local_reads removal replica staging transport wal
 repair: context hints replica slot_copy transport
-coordinator: backlog cluster_map context hints replica staging transport wal
+coordinator: cluster_map context hints local_reads replica staging transport wal
 keyspace: context coordinator replica transport
 notifications: context transport
 expired_fields: context coordinator notifications

@@ -17,11 +17,11 @@ from scaling.loads import Cost
 from scaling.report import Report
 
 COPIES = 3
-LOCAL, QUORUM = "local reads (weaker guarantee)", "quorum reads"
+LOCAL, QUORUM = "local reads", "quorum reads"
 REPETITIONS = 7
 SECONDS = 1
 WARM_UP_SECONDS = 0.2
-# Time for new nodes to compare their slots, which local reads wait for.
+# Time for new nodes to settle their slots, which permits wait for.
 CATCH_UP_SECONDS = 5
 
 

@@ -42,6 +42,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             .boxed(".cache.GetResponse.explain")
             .boxed(".cache.DeleteResponse.explain")
             .boxed(".cache.ExistsResponse.explain")
+            .boxed(".shardcache.peer.v1.Reply.permit")
             .boxed(".shardcache.peer.v1.Reply.reads")
             .boxed(".shardcache.peer.v1.Reply.receipts")
             .boxed(".shardcache.peer.v1.Write.receipts")

@@ -151,6 +151,9 @@ impl Cluster {
         let mut rng = SmallRng::seed_from_u64(seed);
         let drift = options.network.clock_drift_ppm;
         world.set_drift(host, rng.random_range(-drift..=drift));
+        if options.load.local_reads > 0 {
+            world.set_monotonic_gain(host, rng.random_range(0..=19));
+        }
         let skew = options.network.clock_skew_ms;
         let usual = rng.random_range(-skew..=skew);
         let astray = lock(&self.shared.astray).get(&index).copied();

@@ -453,6 +453,7 @@ async fn execute(
         update_grace_millis: 0,
         awaits_outcome: false,
         detail: Detail::ResultOnly,
+        accepts_local: false,
     };
     let named = |name: String| Key::new(database.stored(Bytes::from(name)));
     let (key, command) = match asked {

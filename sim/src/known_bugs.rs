@@ -108,7 +108,8 @@ const CASES: &[Case] = &[
 /// Bugs whose runs need all clients of their seed, each with the seed and the number of seconds.
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
-    (PlantedBug::WatchReadsLocally, 0, 30),
+    (PlantedBug::ReadersUnnamed, 0, 30),
+    (PlantedBug::InvalidationIgnored, 0, 30),
     (PlantedBug::FetchStored, 51, 30),
     (PlantedBug::NewerIgnored, 2, 30),
     (PlantedBug::HintBeyondExpiry, 0, 30),
@@ -219,7 +220,7 @@ pub fn options(plant: PlantedBug) -> Option<Options> {
     if let Some(&(_, seed, seconds)) = WHOLE_RUNS.iter().find(|it| it.0 == plant) {
         let options = Options::of_seed(seed, Duration::from_secs(seconds));
         return Some(if plant.needs_local_reads() {
-            options.with_replica_sets()
+            options.with_local_reads()
         } else {
             options
         });

@@ -29,6 +29,7 @@
 //! - [`scale`]: membership alone, with a thousand nodes
 //! - [`mod@cli`]: the commands
 
+#![recursion_limit = "256"]
 #![allow(
     missing_docs,
     reason = "only this repository uses this crate, so self-explanatory items need no comment"

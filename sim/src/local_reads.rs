@@ -1,7 +1,8 @@
-//! Redis clients with local reads, in a database of their own. They judge what `docs/consistency.md` promises for these reads.
+//! Redis clients with local reads, in a database of their own. Each read must return every acknowledged write, and every
+//! number that an earlier read has returned.
 //!
 //! Each *round* has new keys, whose numbers only rise: a counter, a string, and a pair that scripts increment together. After
-//! bursts of concurrent writes at random nodes, each client reads at the node of its write, or at another one.
+//! bursts of concurrent writes at random nodes, each client reads at the node of its write, and at another one.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
@@ -13,7 +14,6 @@ use crate::{
     cluster::{Cluster, lock},
     history::{Event, Invariant},
     options::option_rng,
-    plant::PlantedBug,
     redis_client::RedisClient,
     redis_reply::Reply,
     world::Nanos,
@@ -42,8 +42,8 @@ enum Subject {
 struct Numbers {
     /// The highest number that a write can have stored.
     attempted: BTreeMap<Subject, u32>,
-    /// The highest number that each node has acknowledged.
-    acknowledged: BTreeMap<(Subject, u16), u32>,
+    /// The highest number that a write has acknowledged, or a read has returned.
+    acknowledged: BTreeMap<Subject, u32>,
     /// A failed write of the string can take effect later, and lower its number.
     has_failed_set: bool,
 }
@@ -130,28 +130,24 @@ impl Round<'_> {
         };
         let numbers = &mut *lock(&self.numbers);
         numbers.has_failed_set |= subject == Subject::Text && stored.is_none();
-        let acknowledged = numbers.acknowledged.entry((subject, node)).or_default();
+        let acknowledged = numbers.acknowledged.entry(subject).or_default();
         *acknowledged = stored.unwrap_or_default().max(*acknowledged);
     }
 
-    /// A read must return the writes that its node has acknowledged. After WATCH, it must return those of all nodes.
     async fn read(&self, subject: Subject, node: u16, is_watching: bool) {
         let prefix = &self.prefix;
-        let least = {
-            let acknowledged = &lock(&self.numbers).acknowledged;
-            let known = acknowledged
-                .iter()
-                .filter(|((of, at), _)| *of == subject && (*at == node || is_watching));
-            known.map(|(_, number)| *number).max().unwrap_or_default()
-        };
+        let least = lock(&self.numbers)
+            .acknowledged
+            .get(&subject)
+            .copied()
+            .unwrap_or_default();
         let command = match subject {
             Subject::Counter => format!("GET {prefix}:counter"),
             Subject::Text => format!("GETRANGE {prefix}:text 0 -1"),
             Subject::Pair if least % 2 == 0 => format!("MGET {prefix}:first {prefix}:second"),
             Subject::Pair => format!("GET {prefix}:second"),
         };
-        let is_ignored = self.cluster.options().plant == Some(PlantedBug::WatchReadsLocally);
-        let command = if is_watching && !is_ignored {
+        let command = if is_watching {
             format!("WATCH {prefix}:watched; {command}")
         } else {
             command
@@ -162,7 +158,7 @@ impl Round<'_> {
             Some(value) => vec![number_in(&value)],
         };
         self.cluster.count_path("read of a local client judged", 1);
-        let numbers = lock(&self.numbers);
+        let mut numbers = lock(&self.numbers);
         let most = numbers.attempted.get(&subject).copied().unwrap_or_default();
         let is_judged = subject != Subject::Text || !numbers.has_failed_set;
         let invariant = if found.iter().any(|it| *it > most) {
@@ -172,6 +168,8 @@ impl Round<'_> {
         } else if found.first() != found.last() {
             Invariant::Serializable
         } else {
+            let known = numbers.acknowledged.entry(subject).or_default();
+            *known = found.iter().copied().fold(*known, u32::max);
             return;
         };
         self.cluster.recorder().mark(Event::Broken {
@@ -184,7 +182,6 @@ impl Round<'_> {
     /// Sends commands that are separated by semicolons and spaces. Returns the last reply, or the first error.
     async fn send(&self, node: u16, text: &str) -> Option<Reply> {
         let mut client = RedisClient::new(self.cluster, node, &self.cluster.redis(node)?);
-        client.read_locally();
         let commands = format!("SELECT {DATABASE}; {text}");
         let execution = async move {
             let mut reply = None;

@@ -7,7 +7,7 @@ use rand::{SeedableRng as _, rngs::SmallRng};
 use serde::{Deserialize, Serialize};
 use shard_cache_node::key::Partitioner;
 use shard_cache_node::{
-    config::{ClusterConfig, Config, GossipProfile, Isolation, KeyHash, SyncPolicy},
+    config::{ClusterConfig, Config, GossipProfile, Isolation, KeyHash, Reads, SyncPolicy},
     staging::StagingLimits,
 };
 
@@ -376,8 +376,8 @@ pub struct Load {
     pub hot_key_clients: u16,
     /// Reads per second of services that cache the rows of a database with fill tokens.
     pub fills: u32,
-    /// Writes per second of Redis clients with local reads, which read each key after they have written it. Runs in which
-    /// nodes may evict omit them.
+    /// Writes per second of Redis clients that read each key at two nodes after they have written it. Runs in which nodes may
+    /// evict omit them. Above 0, all clients have local reads, and the clocks of grantors run up to 19 % faster.
     pub local_reads: u32,
 }
 
@@ -528,6 +528,9 @@ impl Options {
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());
+        if self.load.local_reads > 0 {
+            config.client.quorum.reads = Reads::Local;
+        }
         config.client.hedging.enabled = topology.hedge_share > 0.0;
         config.client.hedging.timeout = topology.hedge_after.0;
         config.client.hedging.ratio = topology.hedge_share;

@@ -42,7 +42,9 @@ pub fn of(metrics: &Metrics) -> Vec<(&'static str, u64)> {
     let start = |outcome| metrics.persistence_start.get(outcome).get().unsigned_abs();
     let written = &metrics.persistence_written_bytes;
     let optional = [
-        ("local read", metrics.local_reads.get()),
+        ("read by a permit", metrics.local_reads.get()),
+        ("reader invalidated", metrics.reader_invalidations.get()),
+        ("reader revoked", metrics.permit_revocations.get()),
         ("intent resolved", metrics.intents_resolved.get()),
         (OUTCOME_LOST, metrics.transaction_outcomes_lost.get()),
         ("start after a stop", start(StartOutcome::Stopped)),

@@ -133,8 +133,10 @@ pub enum PlantedBug {
     SessionFrozen,
     /// A node drops the messages that it could not deliver within a second, and their subscribers stay connected.
     MessagesNotRepeated,
-    /// A node keeps reading its own copies for a client that watches a key.
-    WatchReadsLocally,
+    /// An owner's answers to its peers do not name the readers that have its permit.
+    ReadersUnnamed,
+    /// A reader answers an invalidation, but keeps its records clean.
+    InvalidationIgnored,
     /// An owner applies a patch to the value that it has, although the patch names another base.
     WrongBase,
     /// An owner confirms a write whose value it has only begun to fetch.
@@ -258,7 +260,8 @@ impl PlantedBug {
             | Self::ChangesDropped
             | Self::SessionFrozen
             | Self::MessagesNotRepeated
-            | Self::WatchReadsLocally
+            | Self::ReadersUnnamed
+            | Self::InvalidationIgnored
             | Self::PowerLossIgnored
             | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
@@ -325,9 +328,9 @@ impl PlantedBug {
         })
     }
 
-    /// Whether only runs with replica sets and local reads can reveal the bug.
+    /// Whether only runs with local reads can reveal the bug.
     pub fn needs_local_reads(self) -> bool {
-        self == Self::WatchReadsLocally
+        matches!(self, Self::ReadersUnnamed | Self::InvalidationIgnored)
     }
 
     /// Whether only runs with blackouts can reveal the bug.

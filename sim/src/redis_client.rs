@@ -64,11 +64,6 @@ impl RedisClient {
         encoded
     }
 
-    pub(crate) const fn read_locally(&mut self) {
-        self.client
-            .set_reads(shard_cache_node::config::Reads::Local);
-    }
-
     pub(crate) fn take_pushes(&mut self) -> Vec<Bytes> {
         self.client.take_pushes()
     }

@@ -39,7 +39,7 @@ const QUIET_TIMEOUT: Duration = Duration::from_secs(60);
 const INJECTORS_TIMEOUT: Duration = Duration::from_mins(10);
 /// Maximum number of async tasks of an idle node, not counting the tasks per peer. With more tasks after recovery, the
 /// run fails.
-const TASKS_MAX: usize = 20;
+const TASKS_MAX: usize = 22;
 /// Additional tasks of a node with a data directory, including two jobs of its disk.
 const LOG_TASKS_MAX: usize = 5;
 /// Maximum number of tasks per peer: the link (long-lived connection) to the peer, its writer, the server side of the
@@ -277,8 +277,7 @@ fn unquiet(cluster: &Cluster) -> Option<String> {
         .topology
         .log_bytes
         .map_or(0, |_| LOG_TASKS_MAX);
-    let local_read_tasks = usize::from(cluster.options().load.local_reads > 0);
-    let tasks_max = TASKS_MAX + log_tasks + local_read_tasks + TASKS_PER_PEER_MAX * (nodes - 1);
+    let tasks_max = TASKS_MAX + log_tasks + TASKS_PER_PEER_MAX * (nodes - 1);
     cluster.left_over().into_iter().find_map(|left| {
         let is_quiet = left.exchanges == 0 && left.hints == 0 && left.tasks <= tasks_max;
         (!is_quiet).then(|| format!("{left:?}, at most {tasks_max} tasks are expected"))

@@ -126,10 +126,19 @@ impl Options {
         });
         topology.adopts_sets = rng.random_bool(0.25);
         topology.key_hash = rng.random_bool(0.75).then_some(KeyHash::Redis);
-        // These clients judge their own replies, and do not know what was synced.
-        let may_lose_writes =
-            self.faults.contains(&FaultKind::Blackout) && topology.sync != Some(SyncPolicy::Batch);
-        if rng.random_bool(0.75) && !may_lose_writes {
+        match rng.random_bool(0.75) {
+            true => self.with_local_reads(),
+            false => self,
+        }
+    }
+
+    /// Gives all clients local reads, unless the run can lose acknowledged writes.
+    #[must_use]
+    pub fn with_local_reads(mut self) -> Self {
+        // Some clients judge their own replies, and do not know what was synced.
+        let may_lose_writes = self.faults.contains(&FaultKind::Blackout)
+            && self.topology.sync != Some(SyncPolicy::Batch);
+        if !may_lose_writes {
             self.load.local_reads = 20;
         }
         self

@@ -27,6 +27,10 @@ export const CHARTS = [
   { title: 'Memory of all replicas', unit: format.size, lines: [['used', (it) => it.memory]] },
   { title: 'Evictions', unit: format.rate, lines: [['evicted', (it) => it.evictions]] },
   { title: 'Rejected requests', unit: format.rate, lines: [['rejected', (it) => it.rejected]] },
+  {
+    title: 'Local reads', unit: format.percent, top: 1,
+    lines: [['local', (it) => (it.hits + it.misses > 0 ? Math.min(1, it.local_reads / (it.hits + it.misses)) : null)]],
+  },
 ];
 
 /** Where the pointer is in a chart, from 0 to 1. The legends show the values at that time. Null: the last values. */

@@ -308,6 +308,7 @@ pub(crate) fn options(
         } else {
             Detail::ResultOnly
         },
+        accepts_local: limits.accepts_local(),
     })
 }
 
@@ -318,6 +319,7 @@ pub fn update_options(options: RequestOptions) -> Result<RequestOptions, Invalid
         Consistency::One => Err(Invalid::UpdateByOne),
         Consistency::Quorum | Consistency::All => Ok(RequestOptions {
             degrade: Degrade::Refuse,
+            accepts_local: false,
             ..options
         }),
     }
@@ -391,7 +393,7 @@ pub(crate) const fn wire_version(version: Version) -> pb::Version {
 /// Converts the explanation of a request, which the client requested with `explain`. It includes the duration of each
 /// stage of the request. The last stage, `answer`, is measured up to this call. `node` is the name of this node.
 pub(crate) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clock) -> pb::Explain {
-    let needed = explanation.needed.into();
+    let (needed, read_path) = (explanation.needed.into(), explanation.read_path);
     let owners = explanation.owners.iter().map(wire_owner).collect();
     let requests = explanation.requests.iter().map(wire_replica_request);
     let requests = requests.collect();
@@ -419,6 +421,7 @@ pub(crate) fn wire_explain(explanation: Explanation, node: &str, clock: &dyn Clo
         attempts,
         ring_hash: ring_hash.map_or_else(String::new, |hash| format!("{hash:016x}")),
         needed,
+        read_path: read_path.unwrap_or_default().to_owned(),
         restamps,
         requests,
         stages: stages.collect(),

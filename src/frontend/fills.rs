@@ -361,6 +361,7 @@ impl<'a> Filler<'a> {
                 arrived,
                 deadline,
                 detail: Detail::ResultOnly,
+                accepts_local: false,
                 ..self.options
             },
             trace: self.trace.clone(),

@@ -6,7 +6,7 @@
 
 use std::{fmt, time::Duration};
 
-use crate::config::Isolation;
+use crate::config::{Isolation, Reads};
 use crate::coordinator::Degrade;
 
 /// Allowance for all fields of a request message except key and value, in bytes.
@@ -35,13 +35,20 @@ pub struct Limits {
     /// CPU time after which a Lua script is stopped.
     pub script_timeout: Duration,
     pub isolation: Isolation,
+    /// How gRPC and HTTP clients read.
+    pub reads: Reads,
     /// How Redis clients read, unless their user has another setting.
-    pub reads: crate::config::Reads,
+    pub resp_reads: Reads,
     /// Duration from which SLOWLOG lists a Redis command.
     pub slowlog_threshold: Duration,
 }
 
 impl Limits {
+    /// Whether an owner may answer the reads of gRPC and HTTP clients from its own copy.
+    pub(crate) fn accepts_local(&self) -> bool {
+        self.reads == Reads::Local
+    }
+
     /// Maximum number of bytes that the node reads of an HTTP body. The limit exceeds the largest valid value, so that
     /// the node can read a moderately oversized value to its end and name its size in the error.
     #[must_use]
@@ -69,7 +76,8 @@ impl Limits {
             degrade: Degrade::Refuse,
             script_timeout: Duration::from_millis(100),
             isolation: Isolation::Atomic,
-            reads: crate::config::Reads::Quorum,
+            reads: Reads::Quorum,
+            resp_reads: Reads::Quorum,
             slowlog_threshold: Duration::from_millis(10),
             max_batch_items: 100,
             max_batch_bytes: 64 * 1024,

@@ -215,6 +215,7 @@ impl RequestGuard {
             update_grace_millis: self.update_grace_millis(None),
             awaits_outcome: true,
             detail: Detail::ResultOnly,
+            accepts_local: false,
         })
     }
 

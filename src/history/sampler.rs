@@ -39,6 +39,7 @@ impl Sampler {
             rejected: rise(|it| it.rejected),
             hits: rise(|it| it.hits),
             misses: rise(|it| it.misses),
+            local_reads: rise(|it| it.local_reads),
             evictions: rise(|it| it.evictions),
             memory_bytes: store.memory_bytes as u64,
             latency_counts,
@@ -52,6 +53,7 @@ fn totals(metrics: &Metrics, store: &Stats) -> Sample {
         rejected: metrics.requests_shed.each().map(|(_, it)| it.get()).sum(),
         hits: metrics.lookups.get(Lookup::Hit).get(),
         misses: metrics.lookups.get(Lookup::Miss).get(),
+        local_reads: metrics.local_reads.get(),
         evictions: store.evictions_capacity + store.evictions_memory,
         latency_counts: vec![0; LATENCY_BUCKETS.len() + 1],
         ..Sample::default()

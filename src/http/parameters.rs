@@ -195,6 +195,7 @@ impl KeyParameters {
             update_grace_millis: guard.update_grace_millis(self.timeout),
             awaits_outcome: self.timeout.is_none(),
             detail: Detail::ResultOnly,
+            accepts_local: guard.limits.accepts_local(),
         };
         match command.op() == Op::Update || self.fill.is_some() {
             true if self.degrade => Err(invalid_parameters(

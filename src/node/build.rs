@@ -15,7 +15,7 @@ use super::{
 };
 use crate::{
     clock::BoxFuture,
-    config::{self, Config},
+    config::Config,
     context::NodeContext,
     expired_fields, fetch,
     hints::delivery::HintDelivery,
@@ -124,6 +124,12 @@ impl Node {
             config.quorum.degrade,
         );
         spawn("keyspace events", Box::pin(ended));
+        let stable = crate::frontend::stable_changes::report_stable_changes(
+            Arc::clone(&self.notifications),
+            Arc::clone(&status.coordinator),
+            Arc::clone(&self.context.clock),
+        );
+        spawn("stable changes", Box::pin(stable));
         spawn("fetches", Box::pin(fetch::run(context())));
         spawn("staged values", Box::pin(fetch::tend_staging(context())));
         spawn("expiry", Box::pin(expire(context())));
@@ -176,9 +182,17 @@ impl Node {
             store,
             Arc::new(move |slot| slots.checkpoint(slot)),
         );
-        if config.server.resp.reads == config::Reads::Local {
-            status.coordinator.fast_path.begin_local_reads();
-        }
+        let (coordinator, admission) = (
+            Arc::clone(&status.coordinator),
+            Arc::clone(&status.admission),
+        );
+        let permits = async move {
+            coordinator
+                .permits
+                .run(|it| admission.set_waiting(it))
+                .await
+        };
+        spawn("permits", Box::pin(permits));
         spawn("duplicates", Box::pin(duplicates.run()));
         spawn("ring controller", Box::pin(ring_controller.run(targets)));
     }

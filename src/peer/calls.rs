@@ -208,6 +208,15 @@ impl PeerParts {
     pub(super) async fn survey(&self, request: peer::SurveyRequest) -> Reply<peer::SurveyResponse> {
         self.expect_boot(request.receiver)?;
         self.observe(request.clock);
+        if !request.knows_readers {
+            let remaining = self
+                .coordinator
+                .permits
+                .note_old_release(self.clock.monotonic());
+            if !remaining.is_zero() {
+                self.clock.sleep(remaining).await;
+            }
+        }
         let survey = surveys::decode(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let epoch = self.wal.epoch();

@@ -594,6 +594,7 @@ impl Connection {
             arrived: self.arrived,
             trace: None,
             place,
+            accepts_local: false,
         }
     }
 

@@ -161,7 +161,7 @@ def views_show_a_healthy_cluster(visitor: Visitor, cluster: Cluster) -> None:
     with visitor.page(cluster.url()) as page:
         expect(page.get_by_role("status")).to_have_text("3 of 3 nodes are up; any one may be stopped")
         expect(page.locator("header")).to_contain_text("served by node1")
-        expect(page.locator("svg.chart")).to_have_count(6)
+        expect(page.locator("svg.chart")).to_have_count(7)
         expect(page.locator("section", has_text="Hit ratio").locator("b")).to_have_text(re.compile(r"\d %"))
         page.get_by_role("button", name="1 min", exact=True).click()
         page.get_by_label("Nodes in the charts").select_option("each")

@@ -33,9 +33,14 @@ fn headline(key: &str, explain: &Explain) -> String {
         0 => String::new(),
         times => format!(", {times} retries with a newer version"),
     };
+    let path = match explain.read_path.as_str() {
+        "" | "requested" => String::new(),
+        "local" => "; local read".to_owned(),
+        cause => format!("; not local: {cause}"),
+    };
     format!(
         "{key} at {coordinator}: slot {slot}, configuration {number} (root {root:016x}, owners {configuration:016x}), ring {ring_hash}\n\
-         {needed} of {count} owners needed; {attempts}{retried}"
+         {needed} of {count} owners needed; {attempts}{retried}{path}"
     )
 }
 

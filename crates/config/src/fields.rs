@@ -166,10 +166,10 @@ sections! {
         /// `strict`: all commands of a pipeline take effect in their order, including reads.
         /// `per_key`, which is faster: MGET, MSET, DEL, EXEC of independent commands and pipelines treat each key separately.
         pub isolation: Isolation = Isolation::Atomic,
-        /// How the node answers read-only commands. quorum: they return every acknowledged write. local: an owner answers
-        /// from its own copy, like a Redis replica, and may miss recent writes that other nodes have acknowledged.
-        #[serde(deserialize_with = "forms::keyword")]
-        pub reads: Reads = Reads::Quorum,
+        /// Overrides client.quorum.reads for Redis clients.
+        #[sample = "quorum"]
+        #[serde(deserialize_with = "forms::optional_keyword")]
+        pub reads: Option<Reads> = None,
     }
 
     #[derive(Copy)]
@@ -477,6 +477,10 @@ sections! {
         /// Owners that must store a write (W), 1 to 7.
         #[serde(deserialize_with = "forms::integer::<_, _, 1, 7>")]
         pub write_quorum: usize = 2,
+        /// How the node answers reads at consistency QUORUM. Both return every acknowledged write. local: an owner answers
+        /// from its own copy, which assumes that clocks advance at similar rates. quorum: each read asks R owners.
+        #[serde(deserialize_with = "forms::keyword")]
+        pub reads: Reads = Reads::Quorum,
     }
 
     #[derive(Copy)]
@@ -961,7 +965,7 @@ pub enum KeyHash {
     Redis,
 }
 
-/// How a node answers read-only Redis commands.
+/// How a node answers reads.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Reads {

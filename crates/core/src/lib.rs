@@ -15,8 +15,10 @@ pub mod intent;
 pub mod key;
 mod named;
 pub mod operation;
+pub mod owner_set;
 pub mod patch;
 pub mod pattern;
+pub mod permits;
 #[cfg(feature = "planted-bugs")]
 pub mod planted;
 pub mod proposal;

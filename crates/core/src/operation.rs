@@ -16,6 +16,7 @@ pub use crate::store::Origin;
 use crate::{
     intent::TransactionId,
     key::{Key, Slot},
+    permits::{PermitMessage, PermitReply},
     proposal::{ProposedKey, TransactionProposal},
     receipts::ReceiptList,
     ring::{SlotConfiguration, slot::Vote},
@@ -69,6 +70,8 @@ pub enum Kind {
         is_peek: bool,
         /// Whether the owner answers [`Failure::Leased`] if a transaction may have changed the slot in the last 2 s.
         avoids_transactions: bool,
+        /// Whether the owner reports in its vote that it could answer the read locally.
+        accepts_local: bool,
         /// Set in the prepare round of an atomic update. A full owner returns the record and promises to store nothing
         /// below this version for the key. An owner that is not full rejects the operation.
         ballot: Option<Version>,
@@ -85,6 +88,7 @@ pub enum Kind {
     Reads {
         reads: Vec<KeyRead>,
         avoids_transactions: bool,
+        accepts_local: bool,
     },
     /// Atomic updates that a coordinator forwards to another node, which then coordinates them.
     Updates(Box<ForwardedUpdates>),
@@ -94,6 +98,8 @@ pub enum Kind {
     /// The operation's own slot and configuration are those of the first key. The owner answers as to a write.
     Transaction(Arc<TransactionProposal>),
     Sequence(Box<ForwardedTransactions>),
+    /// The operation's own slot and configuration are not used.
+    Permit(Box<PermitMessage>),
 }
 
 /// Asks an owner whether it has noted a plain write. It answers as if the note were a record with that version.
@@ -194,7 +200,8 @@ impl Kind {
             | Self::UpdateResults(_)
             | Self::NoteQuery(_)
             | Self::Transaction(_)
-            | Self::Sequence(_) => None,
+            | Self::Sequence(_)
+            | Self::Permit(_) => None,
         }
     }
 
@@ -220,7 +227,8 @@ impl Kind {
             | Self::Updates(_)
             | Self::UpdateResults(_)
             | Self::NoteQuery(_)
-            | Self::Sequence(_) => false,
+            | Self::Sequence(_)
+            | Self::Permit(_) => false,
             Self::Transaction(_) => true,
         }
     }
@@ -262,6 +270,7 @@ impl Kind {
                 proposal.keys.iter().map(ProposedKey::payload_bytes).sum()
             }
             Self::Sequence(forwarded) => forwarded.payload.len(),
+            Self::Permit(message) => message.payload_bytes(),
             Self::UpdateResults(updated) => {
                 let resolved = updated.results.iter().flatten();
                 resolved.map(UpdateOutcome::payload_bytes).sum()
@@ -310,8 +319,10 @@ pub enum OperationReply {
     Promised(Box<ReadReply>, Arc<ReceiptList>),
     /// The answers to [`Kind::Reads`], in the order of the keys.
     Reads(Vec<ReadReply>),
-    /// The node has queued the forwarded updates. It sends their results later, as `Kind::UpdateResults`.
+    /// The node has queued the forwarded updates. It sends their results later, as `Kind::UpdateResults`. This also answers a
+    /// [`PermitMessage`] without a result.
     Accepted,
+    Permit(Box<PermitReply>),
     UpdateResults(Vec<Result<UpdateOutcome, UpdateError>>),
     Failed(Failure),
 }
@@ -327,9 +338,11 @@ impl OperationReply {
             // The request for a promise (the prepare round of an atomic update) is sent as a read. An owner rejects it
             // with the reply that it also uses for a rejected write.
             Self::Write(WriteReply::Newer { version, .. }) => ReadReply::Newer(version),
-            Self::Write(_) | Self::Reads(_) | Self::Accepted | Self::UpdateResults(_) => {
-                ReadReply::Failed(Failure::Broken)
-            }
+            Self::Write(_)
+            | Self::Reads(_)
+            | Self::Accepted
+            | Self::Permit(_)
+            | Self::UpdateResults(_) => ReadReply::Failed(Failure::Broken),
         }
     }
 }
@@ -379,7 +392,7 @@ pub enum Failure {
     /// keeps its older value.
     OutOfMemory,
     /// The owner is not full, so it cannot take part in the prepare round of an atomic update. For forwarded updates:
-    /// the node does not take them, for example because it stops.
+    /// the node does not take them, for example because it stops. For a permit: the node gives none.
     NotFull,
     /// The key is in doubt on this owner: an unfinished atomic update may have stored a newer value on other owners.
     Unsettled,
@@ -443,6 +456,14 @@ pub enum ReadReply {
 }
 
 impl ReadReply {
+    #[inline]
+    pub const fn vote_mut(&mut self) -> Option<&mut Vote> {
+        match self {
+            Self::Holds { vote, .. } | Self::Miss { vote, .. } => Some(vote),
+            Self::Newer(_) | Self::Failed(_) => None,
+        }
+    }
+
     /// The version that the answer names, if any.
     #[must_use]
     #[inline]

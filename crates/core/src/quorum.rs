@@ -11,48 +11,24 @@
 //!   cover is enough owners of a configuration to intersect all its write quorums. An owner carries a configuration p
 //!   if the owner was full when it left p, and can lack only writes that were acknowledged in p. Each of those writes
 //!   is on at least one owner in the cover.
+//!
+//! A result that a client sees must also be known to the owners that read locally. `readers` has these rules.
 
 mod read;
+mod readers;
 mod reply;
 mod write;
 
-pub use read::{Newest, ReadOutcome, ReadTally};
+pub use read::{Newest, ReadOutcome, ReadTally, ReaderRule};
+pub use readers::{NamedReaders, Uninformed};
 pub use reply::{OwnerAnswer, OwnerReply};
 pub use write::{OnNewer, WriteOutcome, WriteTally};
 
+pub use crate::owner_set::OwnerSet;
 use crate::ring::slot::Vote;
 
 /// Maximum number of owners per slot, and thus the largest replication factor.
 pub const OWNERS_MAX: usize = 7;
-
-/// A set of owners, by their positions in the configuration.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct OwnerSet(u8);
-
-impl OwnerSet {
-    pub const NONE: Self = Self(0);
-
-    pub fn insert(&mut self, position: u8) {
-        self.0 |= 1_u8.checked_shl(position.into()).unwrap_or(0);
-    }
-
-    pub fn contains(self, position: u8) -> bool {
-        self.0 & 1_u8.checked_shl(position.into()).unwrap_or(0) != 0
-    }
-
-    fn len(self) -> u8 {
-        // At most eight.
-        u8::try_from(self.0.count_ones()).unwrap_or(u8::MAX)
-    }
-}
-
-impl FromIterator<u8> for OwnerSet {
-    fn from_iter<I: IntoIterator<Item = u8>>(positions: I) -> Self {
-        let mut set = Self::NONE;
-        positions.into_iter().for_each(|it| set.insert(it));
-        set
-    }
-}
 
 /// How many owners a slot has, and how many must take part in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -30,7 +30,6 @@ pub struct ClusterMap {
     /// keys) that another owner may have missed.
     pub to_repair: MarkedSlots,
     pub stalls: Stalls,
-    pub backlog: Arc<crate::backlog::Backlog>,
     pub names: MemberNames,
 }
 
@@ -45,7 +44,6 @@ impl ClusterMap {
             stale: MarkedSlots::default(),
             to_repair: MarkedSlots::default(),
             stalls: Stalls::default(),
-            backlog: Arc::default(),
             names: MemberNames::default(),
         }
     }

@@ -18,6 +18,7 @@
 //! 5. `write`: plain writes.
 //! 6. `single_owner`: requests for keys that only this node owns, and local reads.
 //! 7. `transaction`: atomic changes of several keys.
+//! 8. `permits`: maintains the permits of local reads, and informs readers.
 //!
 //! `api` shows the context to other modules. The other files beside the folders import no folder:
 //!
@@ -32,6 +33,7 @@ mod context;
 mod exchange;
 pub mod explanation;
 mod hot_keys;
+mod permits;
 mod placement;
 mod read;
 mod request;
@@ -77,6 +79,7 @@ pub use context::executors::SEQUENCED_FOR;
 pub use exchange::{in_flight::InFlightRequests, pending};
 pub use explanation::Explanation;
 pub use hot_keys::HotKey;
+pub use permits::PermitCoordinator;
 pub use read::batch::BatchedRead;
 pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
@@ -96,6 +99,7 @@ pub struct Coordinator {
     pub writes: WriteCoordinator,
     pub fast_path: Arc<FastPath>,
     pub transactions: Arc<TransactionCoordinator>,
+    pub permits: PermitCoordinator,
 }
 
 impl Coordinator {
@@ -121,6 +125,7 @@ impl Coordinator {
             Self {
                 writes: WriteCoordinator::new(&context, &reads, &updates),
                 transactions: TransactionCoordinator::new(&context, &reads, &updates, &fast_path),
+                permits: PermitCoordinator::new(&context, &reads),
                 context,
                 reads,
                 updates,
@@ -148,7 +153,9 @@ impl Coordinator {
                         function: function.as_ref(),
                         ..ReadPlan::of(projection)
                     };
-                    self.reads.read(&key, plan, options, &recorder).await
+                    self.reads
+                        .read_for_client(&key, plan, options, &recorder)
+                        .await
                 }
                 Execution::Write(body, ttl) => {
                     let ttl = self.context.effective_ttl(ttl);
@@ -158,9 +165,6 @@ impl Coordinator {
                     Box::pin(self.updates.update(&key, *what, ttl, options, &recorder)).await
                 }
             };
-            if op.is_write() {
-                self.context.note_result(&key, &result);
-            }
             let explain = recorder.end(op, &result, options);
             Outcome { result, explain }
         }
@@ -207,6 +211,7 @@ impl Coordinator {
             update_grace_millis: 0,
             awaits_outcome: false,
             detail: Detail::Inspected,
+            accepts_local: false,
             arrived,
             deadline,
         };
@@ -245,8 +250,8 @@ impl Coordinator {
         self.reads.tune(tuning);
     }
 
-    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded, or
-    /// transactions for the sequencer.
+    /// Accepts updates that another node has forwarded, the results of updates that this node has forwarded,
+    /// transactions for the sequencer, or a message about local reads.
     pub fn receive(&self, operation: Operation) -> OperationReply {
         let Operation {
             token, trace, kind, ..
@@ -262,6 +267,7 @@ impl Coordinator {
             Kind::Sequence(forwarded) => self
                 .transactions
                 .receive_transactions(*forwarded, token, trace),
+            Kind::Permit(message) => self.permits.receive(*message),
             Kind::Write { .. }
             | Kind::Read { .. }
             | Kind::Reads { .. }

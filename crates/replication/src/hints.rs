@@ -45,8 +45,6 @@ pub struct PendingHints {
     /// first.
     marks: Mutex<BTreeMap<NodeId, SlotSet>>,
     origins: HintOrigins,
-    /// See [`Self::lagging_targets`].
-    lagging: arc_swap::ArcSwap<Vec<u64>>,
     partitioner: Partitioner,
     /// A larger tree gets no hint. Its target repairs the slot instead, and fetches only what it lacks of the tree.
     tree_bytes_max: usize,
@@ -65,7 +63,6 @@ impl PendingHints {
             store: Mutex::new(HintStore::new(limits)),
             marks: Mutex::default(),
             origins: HintOrigins::default(),
-            lagging: Default::default(),
             partitioner,
             tree_bytes_max: StagingLimits::default().inline_bytes_max,
             clock,
@@ -168,21 +165,6 @@ impl PendingHints {
     /// Targets with pending hints, sorted by node id.
     pub fn targets(&self) -> Vec<NodeId> {
         lock(&self.store).targets()
-    }
-
-    /// The ids of the targets with a backlog: hints or marks that a step of the delivery has left.
-    pub fn lagging_targets(&self) -> Vec<u64> {
-        Vec::clone(&self.lagging.load())
-    }
-
-    /// Call this after a step of the delivery, with the targets that had hints or marks before it.
-    pub fn note_lagging(&self, mut before: Vec<NodeId>) {
-        if !before.is_empty() || !self.lagging.load().is_empty() {
-            let now = self.targets_or_marked();
-            before.retain(|it| now.contains(it));
-            self.lagging
-                .store(Arc::new(Vec::from_iter(before.iter().map(|it| it.0))));
-        }
     }
 
     /// Targets with pending hints or marked slots, sorted by node id.

@@ -16,7 +16,6 @@
     reason = "only this repository uses the library, and comments do not repeat names"
 )]
 
-pub mod backlog;
 pub mod cluster_map;
 pub mod context;
 pub mod coordinator;
@@ -24,6 +23,7 @@ pub mod expired_fields;
 pub mod fetch;
 pub mod hints;
 pub mod keyspace;
+pub mod local_reads;
 pub mod notifications;
 pub mod popularity;
 pub mod removal;
@@ -40,8 +40,8 @@ pub mod wal;
 #[cfg(feature = "planted-bugs")]
 use shard_cache_core::planted;
 use shard_cache_core::{
-    collections, envelope, event, intent, key, operation, patch, proposal, protocol, quorum,
-    receipts, ring, scale, slot_set, store, subscription, survey, sync, trace, tree, update, value,
-    version,
+    collections, envelope, event, intent, key, operation, patch, permits, proposal, protocol,
+    quorum, receipts, ring, scale, slot_set, store, subscription, survey, sync, trace, tree,
+    update, value, version,
 };
 use shard_cache_runtime::{background, clock, clock_skew, config, security, telemetry, workers};

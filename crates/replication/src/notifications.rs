@@ -81,6 +81,8 @@ pub struct Notifications {
     /// Changes only while `state` is locked.
     watchers: Watchers,
     events: Events,
+    /// Wakes [`Self::unstable_changes`].
+    has_unstable: tokio::sync::Notify,
     /// The id of the latest alarm. These ids are negative, and thus differ from those of tracking clients.
     last_alarm: AtomicI64,
     weak_self: Weak<Self>,
@@ -101,6 +103,7 @@ impl Notifications {
                 settings,
                 watchers: Watchers::default(),
                 events: Events::default(),
+                has_unstable: tokio::sync::Notify::new(),
                 last_alarm: AtomicI64::new(0),
                 weak_self: weak_self.clone(),
             }

@@ -1,7 +1,7 @@
 //! Anti-entropy: the owners of a slot compare digests of it, and copy the records that they lack.
 //!
 //! A node compares the slots that it shares with a peer once per `repair.interval`. It also compares them soon after
-//! the peer has become reachable, the ring has changed, or local reads wait for it. If another node has dropped hints for this node, this node
+//! the peer has become reachable, or the ring has changed. If another node has dropped hints for this node, this node
 //! compares the slots of those hints without delay.
 //!
 //! A slot is copied only if its digests differ in two consecutive comparisons, because a single difference may be a
@@ -142,7 +142,6 @@ impl Repair {
         self.update_peers(now);
         let marked = self.context.map.to_repair.take();
         if !marked.is_empty() {
-            self.context.map.backlog.begin_epoch();
             for peer in self.due.keys().copied().collect::<Vec<_>>() {
                 if !self.compare(peer, Some(&marked)).await {
                     self.failed.insert(peer);
@@ -160,16 +159,9 @@ impl Repair {
         let due = self.due.iter().filter(|(_, at)| **at <= now);
         for peer in due.map(|(peer, _)| *peer).collect::<Vec<_>>() {
             let began = self.context.replica.now_millis(self.context.clock.now());
-            let backlog = &self.context.map.backlog;
-            // A comparison skips the slots that are not settled.
-            let epoch = (backlog.is_kept() && self.slots.is_settled()).then(|| backlog.epoch());
             let is_complete = self.compare(peer, None).await;
             if is_complete {
                 self.failed.remove(&peer);
-                let has_all = self.slots.is_settled() && !self.refused.contains_key(&peer);
-                if let Some(epoch) = epoch.filter(|_| has_all) {
-                    self.context.map.backlog.note_compared(peer, epoch);
-                }
                 self.report_agreement(peer, began).await;
             }
             let pause = if is_complete {
@@ -229,19 +221,10 @@ impl Repair {
         let ring = ring.as_ref().map_or(0, |ring| ring.hash());
         let has_ring_changed = ring != self.ring;
         self.ring = ring;
-        let backlog = &self.context.map.backlog;
-        backlog.retain_peers(|peer| {
-            self.context
-                .view
-                .borrow()
-                .member(peer.node_id)
-                .is_some_and(|it| it.boot_id == peer.boot_id)
-        });
-        let epoch = (backlog.is_kept() && self.slots.is_settled()).then(|| backlog.epoch());
         for peer in reached {
             let soon = now + SETTLE_DELAY;
             let due = self.due.entry(peer).or_insert(soon);
-            if has_ring_changed || epoch.is_some_and(|it| !backlog.is_compared(peer, it)) {
+            if has_ring_changed {
                 *due = (*due).min(soon);
             }
         }

@@ -9,6 +9,7 @@
 
 pub mod chains;
 mod failed_log;
+mod local_reads;
 mod proposals;
 mod reads;
 mod survey;
@@ -20,11 +21,12 @@ use bytes::Bytes;
 
 use self::{chains::Chains, write_pause::WritePause};
 use crate::{
-    clock::Now,
+    clock::{Clock, Now},
     envelope::is_envelope,
     intent::Outline,
     intent::{Intent, Outcome},
     key::{Database, Key, Slot},
+    local_reads::{Grantor, Reader},
     operation::{
         Failure, Kind, Lease, NoteQuery, Operation, OperationReply, Origin, OwnUpdate, Projection,
         ReadReply, RecordReply, Substitute, WriteReply,
@@ -65,6 +67,10 @@ pub struct Replica {
     limits: ValueLimits,
     staging: Arc<Staging>,
     chains: Arc<Chains>,
+    grantor: Arc<Grantor>,
+    reader: Arc<Reader>,
+    /// `None` if the replica reports no local answers.
+    timer: Option<Arc<dyn Clock>>,
     write_pause: Arc<WritePause>,
     wal: Wal,
 }
@@ -75,6 +81,9 @@ impl Replica {
     pub fn new(store: Arc<Store>, clock: Arc<HybridClock>, snapshot: Arc<PublishedSlots>) -> Self {
         Self {
             staging: Arc::new(Staging::new(Arc::clone(&store), StagingLimits::default())),
+            grantor: Arc::new(Grantor::new(&store, &clock, &snapshot)),
+            reader: Arc::new(Reader::new(store.slots())),
+            timer: None,
             store,
             clock,
             snapshot,
@@ -124,6 +133,23 @@ impl Replica {
         &self.chains
     }
 
+    pub const fn grantor(&self) -> &Arc<Grantor> {
+        &self.grantor
+    }
+
+    pub const fn reader(&self) -> &Arc<Reader> {
+        &self.reader
+    }
+
+    /// Lets the replica report which reads it could answer locally. It checks its permits with this clock.
+    #[must_use]
+    pub fn with_local_answers(self, clock: Arc<dyn Clock>) -> Self {
+        Self {
+            timer: Some(clock),
+            ..self
+        }
+    }
+
     /// Adds spans for sampled requests.
     #[must_use]
     pub fn traced(self, tracer: Tracer) -> Self {
@@ -162,7 +188,8 @@ impl Replica {
             | Kind::Updates(_)
             | Kind::UpdateResults(_)
             | Kind::NoteQuery(_)
-            | Kind::Sequence(_) => {
+            | Kind::Sequence(_)
+            | Kind::Permit(_) => {
                 return self.execute(operation, now);
             }
         };
@@ -193,11 +220,19 @@ impl Replica {
         if let Some(refusal) = self.chains.refusal(operation, now.monotonic) {
             return refusal;
         }
-        let reply = match self.wal.check_writable() {
+        let held = match self.chains.hold_proposal(operation, now.monotonic) {
+            Ok(held) => held,
+            Err(refusal) => return refusal,
+        };
+        let mut reply = match self.wal.check_writable() {
             Ok(()) => self.apply(operation, now),
             Err(_) => self.execute_without_log(operation, now),
         };
         self.chains.note(operation, &reply);
+        if let Some(chain) = held {
+            self.after_held_proposal(chain, &reply);
+        }
+        self.complete_votes(operation, &mut reply, now);
         reply
     }
 
@@ -279,6 +314,7 @@ impl Replica {
                 is_explained,
                 is_peek,
                 avoids_transactions,
+                accepts_local: _,
                 ballot,
                 wants_receipts,
                 function,
@@ -325,6 +361,7 @@ impl Replica {
             Kind::Reads {
                 reads,
                 avoids_transactions,
+                ..
             } => {
                 return OperationReply::Reads(self.read_all(reads, *avoids_transactions, now));
             }
@@ -333,7 +370,7 @@ impl Replica {
                 None => OperationReply::Failed(Failure::WrongConfig),
             },
             // These operations are for coordinators and never reach a replica.
-            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) => {
+            Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) | Kind::Permit(_) => {
                 return OperationReply::Failed(Failure::Broken);
             }
         };
@@ -960,6 +997,7 @@ const fn outcome(reply: &OperationReply) -> Result<&'static str, &'static str> {
         OperationReply::Promised(..)
         | OperationReply::Reads(_)
         | OperationReply::Accepted
+        | OperationReply::Permit(_)
         | OperationReply::UpdateResults(_) => Ok("ok"),
         OperationReply::Write(WriteReply::Failed(failure))
         | OperationReply::Read(ReadReply::Failed(failure))

@@ -508,6 +508,7 @@ impl PeerTransport for Peers {
         PeerHealth {
             is_in_own_zone: false,
             has_batch: false,
+            is_reader: false,
             reach: self.reach(peer),
             round_trip: Duration::ZERO,
             late_after: None,
@@ -689,7 +690,8 @@ impl Workers for NoTasks {
 pub fn coordinator_of(context: &NodeContext) -> Arc<Coordinator> {
     let (hints, snapshot) = (hints_of(context, 1), Arc::clone(&context.map.snapshot));
     let (clock, metrics) = (Arc::clone(&context.clock), Arc::clone(&context.metrics));
-    let in_flight = InFlightRequests::new(hints, snapshot, clock, metrics);
+    let in_flight =
+        InFlightRequests::new(hints, snapshot, clock, Arc::clone(&context.hybrid), metrics);
     coordinator_with(context.clone(), Arc::new(in_flight), 3)
 }
 

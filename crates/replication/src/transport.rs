@@ -86,11 +86,6 @@ pub trait PeerTransport: Send + Sync + 'static {
     /// Names the members in this node's zone. Call it after [`Self::retarget`].
     fn set_own_zone(&self, _members: &std::collections::BTreeSet<NodeId>) {}
 
-    /// What the latest answer of a peer has shown. Probes the peer if it has answered nothing for `quiet_max`.
-    fn contact(&self, _peer: NodeId, _now: Monotonic, _quiet_max: Duration) -> Contact {
-        Contact::default()
-    }
-
     /// Whether the write-ahead log of any reachable peer may fail or lack room. Takes constant time.
     fn has_failed_logs(&self) -> bool {
         false
@@ -307,6 +302,8 @@ pub struct PeerHealth {
     /// Whether a batch for the peer is about to be sent, so that a further operation needs no message of its own.
     pub has_batch: bool,
     pub is_in_own_zone: bool,
+    /// Whether the peer asks for permits to read locally, so that requests probably need its answer.
+    pub is_reader: bool,
 }
 
 impl From<crate::wal::LogFailed> for CallError {
@@ -315,15 +312,6 @@ impl From<crate::wal::LogFailed> for CallError {
             reason: error.to_string(),
         }
     }
-}
-
-/// What the latest answer on the present connection to a peer has shown.
-#[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
-pub struct Contact {
-    /// When this node sent the request. The time of the answer would be too late if this node was paused in between.
-    pub asked_at: Option<Monotonic>,
-    /// Whether the peer has a backlog of hints for this node.
-    pub has_hints: bool,
 }
 
 /// Why an operation was not queued. It had no effect.

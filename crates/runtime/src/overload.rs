@@ -13,7 +13,7 @@
 //!   allocator should return free memory. Both are pure. `scratch`: the temporary memory of scripts.
 //!
 //! Invariant: no request is admitted if the number of requests in flight would exceed the current limit,
-//! `in_flight_max`.
+//! `in_flight_max`. Requests that [only wait](Admission::set_waiting) for a failed node do not count.
 
 pub mod control;
 pub mod memory;
@@ -63,6 +63,9 @@ const GOLDEN_RATIO: u32 = 0x9E37_79B9;
 /// node is not overloaded.
 const UNSHED_FRACTION: usize = 16;
 
+/// The requests that only wait have a budget of this many times the limit on requests in flight.
+const WAITING_FACTOR: usize = 8;
+
 /// Atomics store ratios as integer multiples of 1 / `RATIO_SCALE`.
 const RATIO_SCALE: f64 = 10_000.0;
 
@@ -84,6 +87,8 @@ pub struct Admission {
     cpu_threshold: AtomicU32,
     /// Current limit on requests in flight. Lower than `requests_max` while a CPU quota slows the node down.
     in_flight_max: AtomicUsize,
+    /// See [`Self::set_waiting`].
+    waiting: AtomicUsize,
     reads: Shedder,
     writes: Shedder,
     waiters: Waiters,
@@ -152,6 +157,7 @@ impl Admission {
             requests_max: AtomicUsize::new(requests_max),
             cpu_threshold: AtomicU32::new(scaled(cpu_threshold, RATIO_SCALE)),
             in_flight_max: AtomicUsize::new(requests_max),
+            waiting: AtomicUsize::new(0),
             reads: Shedder::new(),
             writes: Shedder::new(),
             waiters: Waiters::default(),
@@ -184,7 +190,7 @@ impl Admission {
     /// Returns the error for a new request if the limit on requests in flight is reached. Otherwise returns `None`.
     pub fn rejection_if_full(&self) -> Option<Overloaded> {
         let requests_max = self.in_flight_max.load(Ordering::Relaxed);
-        (self.in_flight() >= requests_max).then(|| Overloaded::Concurrency {
+        (self.active() >= requests_max).then(|| Overloaded::Concurrency {
             requests_max,
             pushback: self.next_pushback(),
         })
@@ -234,8 +240,33 @@ impl Admission {
         self.waiters.wait(arrived, places, self.free_places()).await;
     }
 
+    /// Sets how many requests in flight only wait until the permits of a failed reader have expired. They take no CPU time, so they do
+    /// not count towards the limit. After they have ended, they need some time to leave, so the number falls by an eighth per call
+    /// while many requests are in flight.
+    pub fn set_waiting(&self, count: usize) {
+        let (before, requests_max) = (
+            self.waiting.load(Ordering::Relaxed),
+            self.requests_max.load(Ordering::Relaxed),
+        );
+        let leaving = if self.in_flight() > requests_max / 2 {
+            before * 7 / 8
+        } else {
+            0
+        };
+        let waiting = count
+            .max(leaving)
+            .min(requests_max.saturating_mul(WAITING_FACTOR));
+        self.waiting.store(waiting, Ordering::Relaxed);
+    }
+
+    /// The requests in flight that count towards the limit.
+    fn active(&self) -> usize {
+        self.in_flight()
+            .saturating_sub(self.waiting.load(Ordering::Relaxed))
+    }
+
     fn free_places(&self) -> usize {
-        (self.in_flight_max.load(Ordering::Relaxed)).saturating_sub(self.in_flight())
+        (self.in_flight_max.load(Ordering::Relaxed)).saturating_sub(self.active())
     }
 
     /// How many requests may start earlier than necessary. They fill at most half of the limit on requests in flight, so
@@ -250,7 +281,7 @@ impl Admission {
     }
 
     fn is_lightly_loaded(&self) -> bool {
-        self.in_flight() < self.requests_max.load(Ordering::Relaxed) / UNSHED_FRACTION
+        self.active() < self.requests_max.load(Ordering::Relaxed) / UNSHED_FRACTION
     }
 
     /// Adds `more` requests to those in flight.
@@ -259,7 +290,8 @@ impl Admission {
     /// The current limit, if it would be exceeded.
     fn acquire(&self, more: usize) -> Result<Permit<'_>, usize> {
         let requests_max = self.in_flight_max.load(Ordering::Relaxed);
-        let with_more = |in_flight| Some(in_flight + more).filter(|all| *all <= requests_max);
+        let limit = requests_max + self.waiting.load(Ordering::Relaxed);
+        let with_more = |in_flight| Some(in_flight + more).filter(|all| *all <= limit);
         self.in_flight
             // After this increment, the request checks whether the node is draining (shutting down). Both accesses are
             // sequentially consistent. Either the draining node sees the request and waits for it, or the request sees

@@ -23,8 +23,8 @@ pub mod traces;
 pub use exposition::Format;
 pub use labels::{
     AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, FillOutcome,
-    HedgeOutcome, HintDropReason, Lookup, Op, OperationOutcome, PeerRefusal, RemovalReason,
-    RepairMode, ReplicaOp, ReplicaOutcome, RetryReason, ShedReason, WalSource,
+    HedgeOutcome, HintDropReason, Lookup, NonLocalCause, Op, OperationOutcome, PeerRefusal,
+    RemovalReason, RepairMode, ReplicaOp, ReplicaOutcome, RetryReason, ShedReason, WalSource,
 };
 pub use latencies::{Exemplar, LATENCY_BUCKETS, Latencies};
 pub use log_limiter::LogLimiter;

@@ -563,6 +563,10 @@ pub struct Explain {
     /// Time until the response was ready.
     #[prost(uint64, tag = "13")]
     pub total_micros: u64,
+    /// For a read: `local` if this node has answered from its own copy. Otherwise why not, as in the label `cause` of the metric
+    /// shardcache_nonlocal_reads_total. Empty for other requests, and if the key has only one owner.
+    #[prost(string, tag = "14")]
+    pub read_path: ::prost::alloc::string::String,
 }
 /// An owner, its reply, and its score.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -22,9 +22,12 @@ pub struct Batch {
     pub clock: u64,
     #[prost(message, repeated, tag = "4")]
     pub operations: ::prost::alloc::vec::Vec<Operation>,
-    /// Always true. Without it, release 1.0.0 flattens the trees in its replies.
-    #[prost(bool, tag = "5")]
-    pub accepts_trees: bool,
+    /// The sum of:
+    /// 1: always. With a field of 0, release 1.0.0 flattens the trees in its replies.
+    /// 2: the sender informs the readers that replies name. Release 1.0.0 does not.
+    /// 4: the sender has given a permit that still runs.
+    #[prost(uint32, tag = "5")]
+    pub flags: u32,
     /// The sender has no open write below the version with this stamp and writer. 0 in most batches, and from release 1.0.0.
     #[prost(fixed64, tag = "6")]
     pub confirmed_stamp: u64,
@@ -46,7 +49,10 @@ pub struct Operation {
     /// W3C trace context. Only present for sampled requests.
     #[prost(bytes = "bytes", tag = "5")]
     pub trace_context: ::prost::bytes::Bytes,
-    #[prost(oneof = "operation::Kind", tags = "6, 7, 8, 9, 11, 13, 14, 15, 16, 17, 18")]
+    #[prost(
+        oneof = "operation::Kind",
+        tags = "6, 7, 8, 9, 11, 13, 14, 15, 16, 17, 18, 19"
+    )]
     pub kind: ::core::option::Option<operation::Kind>,
 }
 /// Nested message and enum types in `Operation`.
@@ -80,6 +86,114 @@ pub mod operation {
         Lock(super::Read),
         #[prost(message, tag = "18")]
         Sequence(super::Sequence),
+        /// `slot` and `configuration` are not used. Since version 21.
+        #[prost(message, tag = "19")]
+        Permit(super::PermitMessage),
+    }
+}
+/// A message about local reads. docs/internals/local-reads.md has the rules. The reply has `permit`, or is TAKEN if the message
+/// has no result. NOT_FULL refuses a request.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermitMessage {
+    #[prost(enumeration = "permit_message::Kind", tag = "1")]
+    pub kind: i32,
+    /// The node id of the reader.
+    #[prost(fixed64, tag = "2")]
+    pub reader: u64,
+    /// A hash of the configurations of the slots that both nodes own.
+    #[prost(fixed64, tag = "3")]
+    pub agreement: u64,
+    /// Positions of keys: the slot, and the upper 48 bits of the key's hash.
+    #[prost(fixed64, repeated, tag = "4")]
+    pub positions: ::prost::alloc::vec::Vec<u64>,
+    /// The stamp and the writer of a version for each position.
+    #[prost(fixed64, repeated, tag = "5")]
+    pub versions: ::prost::alloc::vec::Vec<u64>,
+    /// A chain of the sender that has ended.
+    #[prost(fixed64, optional, tag = "6")]
+    pub chain: ::core::option::Option<u64>,
+    #[prost(uint32, repeated, tag = "7")]
+    pub slots: ::prost::alloc::vec::Vec<u32>,
+    #[prost(fixed64, repeated, tag = "8")]
+    pub digests: ::prost::alloc::vec::Vec<u64>,
+}
+/// Nested message and enum types in `PermitMessage`.
+pub mod permit_message {
+    #[derive(
+        Clone,
+        Copy,
+        Debug,
+        PartialEq,
+        Eq,
+        Hash,
+        PartialOrd,
+        Ord,
+        ::prost::Enumeration
+    )]
+    #[repr(i32)]
+    pub enum Kind {
+        /// Has `reader` and `agreement`.
+        Request = 0,
+        /// Both have `reader`.
+        Release = 1,
+        Revoke = 2,
+        /// Has `positions`.
+        Invalidate = 3,
+        /// Has `positions`, `versions` and `chain`.
+        Stable = 4,
+        /// Has `slots` and `digests`.
+        Compare = 5,
+    }
+    impl Kind {
+        /// String value of the enum field names used in the ProtoBuf definition.
+        ///
+        /// The values are not transformed in any way and thus are considered stable
+        /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+        pub fn as_str_name(&self) -> &'static str {
+            match self {
+                Self::Request => "REQUEST",
+                Self::Release => "RELEASE",
+                Self::Revoke => "REVOKE",
+                Self::Invalidate => "INVALIDATE",
+                Self::Stable => "STABLE",
+                Self::Compare => "COMPARE",
+            }
+        }
+        /// Creates an enum from field names used in the ProtoBuf definition.
+        pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+            match value {
+                "REQUEST" => Some(Self::Request),
+                "RELEASE" => Some(Self::Release),
+                "REVOKE" => Some(Self::Revoke),
+                "INVALIDATE" => Some(Self::Invalidate),
+                "STABLE" => Some(Self::Stable),
+                "COMPARE" => Some(Self::Compare),
+                _ => None,
+            }
+        }
+    }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct PermitReply {
+    /// The grantor's hybrid clock.
+    #[prost(fixed64, tag = "4")]
+    pub clock: u64,
+    #[prost(oneof = "permit_reply::Result", tags = "1, 2, 3")]
+    pub result: ::core::option::Option<permit_reply::Result>,
+}
+/// Nested message and enum types in `PermitReply`.
+pub mod permit_reply {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Oneof)]
+    pub enum Result {
+        /// For REQUEST, with `clock`.
+        #[prost(fixed64, tag = "1")]
+        Term(u64),
+        /// For REVOKE: the time until the reader's permit expires.
+        #[prost(uint64, tag = "2")]
+        RemainingMicros(u64),
+        /// For COMPARE: a bitmap of slots, as in PullSlotsRequest.
+        #[prost(bytes, tag = "3")]
+        EqualSlots(::prost::bytes::Bytes),
     }
 }
 /// A configuration of a slot: a numbered list of its owners. `root` identifies the lineage of the slot's data, and
@@ -303,9 +417,6 @@ pub struct Forward {
     /// Hashes of keys that their scripts have used without declaring them.
     #[prost(fixed64, repeated, tag = "3")]
     pub found_keys: ::prost::alloc::vec::Vec<u64>,
-    /// The replies must list the changed keys.
-    #[prost(bool, tag = "4")]
-    pub wants_changed_keys: bool,
 }
 /// Nested message and enum types in `Forward`.
 pub mod forward {
@@ -450,17 +561,9 @@ pub struct ForwardReplies {
     /// Hashes of the keys that other nodes use too. A reply record does not have them.
     #[prost(fixed64, repeated, tag = "2")]
     pub shared_keys: ::prost::alloc::vec::Vec<u64>,
-    /// Includes all keys that the transactions have changed. Absent if the asker does not want them, or if they are too large.
-    #[prost(message, optional, tag = "3")]
-    pub changed_keys: ::core::option::Option<forward_replies::ChangedKeys>,
 }
 /// Nested message and enum types in `ForwardReplies`.
 pub mod forward_replies {
-    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
-    pub struct ChangedKeys {
-        #[prost(bytes = "bytes", repeated, tag = "1")]
-        pub keys: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
-    }
     #[derive(Clone, PartialEq, ::prost::Message)]
     pub struct Result {
         /// The encoded reply, or with `array` the encoded reply of each item. Empty without `array` if a watched
@@ -571,6 +674,9 @@ pub struct Read {
     /// such transaction.
     #[prost(fixed64, tag = "13")]
     pub waiting_since: u64,
+    /// The reply must say whether the receiver could answer the read locally. Since version 21.
+    #[prost(bool, tag = "14")]
+    pub accepts_local: bool,
 }
 /// Plain reads of several keys. The reply has `reads`, unless the whole operation has failed.
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -580,6 +686,8 @@ pub struct Reads {
     /// As in Read.
     #[prost(bool, tag = "2")]
     pub avoids_transactions: bool,
+    #[prost(bool, tag = "3")]
+    pub accepts_local: bool,
 }
 /// The fields have the meaning that they have in Read, Operation and Configuration.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -608,6 +716,9 @@ pub struct ReadReplies {
     /// In the order of the keys. The token is the index of the key.
     #[prost(message, repeated, tag = "2")]
     pub others: ::prost::alloc::vec::Vec<Reply>,
+    /// For each version, the field `readers` of a Reply. Zeros at the end are omitted. Since version 21.
+    #[prost(bytes = "bytes", tag = "3")]
+    pub readers: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Ballot {
@@ -1037,15 +1148,15 @@ pub struct ReplyBatch {
     /// The lower median of the sender's round-trip times to its peers, in microseconds. 0 if it is not known.
     #[prost(uint32, tag = "6")]
     pub round_trip_micros: u32,
-    /// The ids of the nodes for which the sender has a backlog of hints.
-    #[prost(fixed64, repeated, tag = "7")]
-    pub hint_targets: ::prost::alloc::vec::Vec<u64>,
     /// Whether the sender's write-ahead log fails or lacks room. Since version 21 of the protocol between nodes.
     #[prost(bool, tag = "8")]
     pub log_failed: bool,
     /// If the sender evicts, the number of its entries. Otherwise 0. Since version 21 of the protocol between nodes.
     #[prost(uint64, tag = "9")]
     pub evicts_at_entries: u64,
+    /// Whether the sender asks for permits to read locally. Since version 21.
+    #[prost(bool, tag = "10")]
+    pub is_reader: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Reply {
@@ -1083,6 +1194,19 @@ pub struct Reply {
     /// For a promise to a read with `wants_receipts`. Absent if no update of the slot is known.
     #[prost(message, optional, boxed, tag = "11")]
     pub receipts: ::core::option::Option<::prost::alloc::boxed::Box<ReceiptList>>,
+    /// The owners that have the replica's permit, with one bit for each position in the configuration. This and the further fields
+    /// exist since version 21.
+    #[prost(uint32, tag = "12")]
+    pub readers: u32,
+    /// For a read with `accepts_local`: the replica could answer it locally.
+    #[prost(bool, tag = "13")]
+    pub local: bool,
+    /// For NEWER to a write: the replica has a newer record or ghost of the key.
+    #[prost(bool, tag = "14")]
+    pub overwritten: bool,
+    /// For OK to a PermitMessage.
+    #[prost(message, optional, tag = "15")]
+    pub permit: ::core::option::Option<PermitReply>,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
@@ -1676,6 +1800,9 @@ pub struct CompareSlotsResponse {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct SurveyRequest {
+    /// The sender waits for the readers that miss its flush. Release 1.0.0 does not.
+    #[prost(bool, tag = "15")]
+    pub knows_readers: bool,
     #[prost(fixed64, tag = "1")]
     pub sender: u64,
     /// The boot id that the sender expects the receiver to have.
@@ -2007,6 +2134,9 @@ pub mod notice {
         pub key: ::prost::bytes::Bytes,
         #[prost(message, optional, tag = "2")]
         pub revision: ::core::option::Option<super::Revision>,
+        /// The sender has given permits, so another owner may still return the previous value. Since version 21.
+        #[prost(bool, tag = "3")]
+        pub has_readers: bool,
     }
     #[derive(Clone, PartialEq, ::prost::Oneof)]
     pub enum Kind {

@@ -98,7 +98,7 @@ fn search(arguments: &MutantsArguments, plant: PlantedBug) -> BTreeMap<u64, Muta
     let seeds = arguments.first..arguments.first + arguments.seeds;
     let mut parameters = arguments.parameters.clone();
     parameters.blackouts |= plant.needs_blackouts();
-    parameters.replica_sets |= plant.needs_local_reads();
+    parameters.local_reads |= plant.needs_local_reads();
     parameters.scarce |= plant.needs_scarcity();
     parameters.incidents = plant.incident().map(|it| vec![it]).or(parameters.incidents);
     each(seeds, arguments.jobs, |seed| {

@@ -45,6 +45,9 @@ pub struct RunParameters {
     /// Put the nodes into replica sets. Most runs also have `cluster.key_hash: redis`, and clients with local reads.
     #[arg(long)]
     pub replica_sets: bool,
+    /// Set `client.quorum.reads: local`.
+    #[arg(long)]
+    pub local_reads: bool,
     /// Use default settings and one faulty node at a time. Every command at the other nodes must succeed within 1 s.
     #[arg(long, conflicts_with_all = ["disks", "blackouts", "scarce"])]
     pub one_fault: bool,
@@ -56,7 +59,7 @@ pub struct RunParameters {
         require_equals = true,
         value_delimiter = ',',
         value_name = "KIND,...",
-        conflicts_with_all = ["minutes", "seconds", "faults", "disks", "blackouts", "scarce", "replica_sets", "one_fault"],
+        conflicts_with_all = ["minutes", "seconds", "faults", "disks", "blackouts", "scarce", "replica_sets", "local_reads", "one_fault"],
     )]
     pub incidents: Option<Vec<Incident>>,
 }
@@ -85,6 +88,9 @@ impl RunParameters {
         }
         if self.replica_sets {
             options = options.with_replica_sets();
+        }
+        if self.local_reads {
+            options = options.with_local_reads();
         }
         if let Some(only) = &self.faults {
             options.faults = only.iter().copied().collect();

@@ -356,6 +356,7 @@ fn replay(arguments: &SweepArguments) -> String {
         (parameters.blackouts, " --blackouts"),
         (parameters.scarce, " --scarce"),
         (parameters.replica_sets, " --replica-sets"),
+        (parameters.local_reads, " --local-reads"),
         (parameters.one_fault, " --one-fault"),
     ];
     command.extend(

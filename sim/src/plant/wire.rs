@@ -58,6 +58,9 @@ pub(crate) fn handle_batch(
             Outcome::Ok | Outcome::Miss | Outcome::Newer
         );
         reply.full |= plant == PlantedBug::FullClaimed && is_vote;
+        if plant == PlantedBug::ReadersUnnamed {
+            reply.readers = 0;
+        }
         if let Some(change) = changes.remove(&reply.token) {
             change(parts, reply);
         }
@@ -87,6 +90,9 @@ pub(crate) fn handle_batch(
         }
     }
     split.join(ready);
+    if plant == PlantedBug::ReadersUnnamed {
+        ready.iter_mut().for_each(|it| it.is_reader = false);
+    }
 }
 
 /// Changes an operation before the node executes it. Returns the change to apply to its reply, if any.
@@ -143,6 +149,14 @@ fn tamper(
             on(&[Outcome::Ok, Outcome::Miss], |_, reply| {
                 claim_stored(reply)
             })
+        }
+        Kind::Permit(message) => {
+            if plant == PlantedBug::InvalidationIgnored
+                && message.kind() == peer::permit_message::Kind::Invalidate
+            {
+                message.positions.clear();
+            }
+            None
         }
         Kind::Reads(_)
         | Kind::Updates(_)

@@ -30,6 +30,8 @@ pub(crate) struct HostClock {
     drift_ppm: AtomicI64,
     /// How far the wall clock is ahead of true time, apart from the drift.
     wall_offset_nanos: AtomicI64,
+    /// How much faster than `CLOCK_BOOTTIME` the monotonic clock and the timers run, in percent.
+    gain_percent: AtomicU64,
 }
 
 impl HostClock {
@@ -38,6 +40,11 @@ impl HostClock {
     }
 
     fn monotonic(&self, now: Nanos) -> Nanos {
+        let boottime = self.boottime(now);
+        boottime + boottime * self.gain_percent.load(Ordering::Relaxed) / 100
+    }
+
+    fn boottime(&self, now: Nanos) -> Nanos {
         let elapsed = now.saturating_sub(self.origin.load(Ordering::Relaxed));
         let drift = i128::from(elapsed) * i128::from(self.drift_ppm.load(Ordering::Relaxed));
         // The division rounds towards zero. The clock remains monotonic, because the drift is far below 100 %.
@@ -55,6 +62,8 @@ impl HostClock {
 
     /// True time in which the clock advances by `duration`. Rounded up, so that a timer never fires early.
     fn true_duration(&self, duration: Nanos) -> Nanos {
+        let gain = u128::from(self.gain_percent.load(Ordering::Relaxed));
+        let duration = (u128::from(duration) * 100).div_ceil(100 + gain) as u64;
         let speed = i128::from(MILLION + self.drift_ppm.load(Ordering::Relaxed));
         let scaled = i128::from(duration) * i128::from(MILLION);
         u64::try_from((scaled + speed - 1) / speed + 1).unwrap_or(u64::MAX)
@@ -70,6 +79,14 @@ impl World {
         let state = self.shared.state();
         let clock = &state.host(host).clock;
         clock.drift_ppm.store(drift_ppm, Ordering::Relaxed);
+    }
+
+    /// Speeds up the clock by which a host measures the permits that it gives. The permits that it receives, and its time of day,
+    /// keep their rate. Call it only while the process is stopped.
+    pub fn set_monotonic_gain(&self, host: HostId, percent: u64) {
+        let state = self.shared.state();
+        let gain = &state.host(host).clock.gain_percent;
+        gain.store(percent, Ordering::Relaxed);
     }
 
     /// Sets how far a host's wall clock is ahead of true time, apart from its drift. A running process sees the change
@@ -102,6 +119,10 @@ impl SimClock {
 impl Clock for SimClock {
     fn monotonic(&self) -> Monotonic {
         Duration::from_nanos(self.clock.monotonic(self.shared.now()))
+    }
+
+    fn boottime(&self) -> Monotonic {
+        Duration::from_nanos(self.clock.boottime(self.shared.now()))
     }
 
     fn wall_millis(&self) -> u64 {

@@ -73,6 +73,7 @@ impl Cluster {
                 update_grace_millis: 0,
                 awaits_outcome: false,
                 detail: Detail::ResultOnly,
+                accepts_local: false,
             },
             trace: None,
         };

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_cache_node::config::Reads;
+use shard_cache_node::{config::Reads, telemetry::NonLocalCause};
 use shard_cache_sim::world::{HostId, network::Path};
 
 use super::{
@@ -14,7 +14,7 @@ const ROUND_TRIP: Duration = Duration::from_millis(20);
 
 fn cluster_of(size: u16) -> RedisCluster {
     RedisCluster::with(size, ROUND_TRIP, |_, config| {
-        config.server.resp.reads = Reads::Local
+        config.client.quorum.reads = Reads::Local
     })
 }
 
@@ -39,22 +39,42 @@ fn local(cluster: &RedisCluster, commands: &'static str) -> Option<String> {
     reply.try_recv().ok().filter(|it| !it.starts_with('-'))
 }
 
+/// Repeats commands at node 0 until it answers without a round trip. Returns that reply.
+fn until_local(cluster: &RedisCluster, commands: &'static str) -> String {
+    let reply = (0..200).find_map(|_| local(cluster, commands));
+    reply.unwrap_or_else(|| panic!("{commands} has not become local"))
+}
+
+/// Executes commands at a node. Returns the last reply as soon as it has arrived, and the simulated time that it took.
+fn promptly(cluster: &RedisCluster, node: u16, commands: &str) -> (String, Duration) {
+    let commands = commands.to_owned();
+    let reply = cluster.spawn(node, |mut client| async move {
+        execute(&mut client, &commands).await
+    });
+    let replied = (1..5000).find_map(|millis| {
+        run_for(&cluster.world, Duration::from_millis(1));
+        Some((reply.try_recv().ok()?, Duration::from_millis(millis)))
+    });
+    replied.unwrap()
+}
+
 #[test]
 fn only_read_only_commands_are_local() {
     let cluster = cluster_of(3);
-    cluster.execute(1, "MSET a 1 b 2; SADD s x; SADD t x y");
+    cluster.execute(
+        1,
+        "MSET a 1 b 2; SADD s x; SADD t x y; HSET h f v; RPUSH l x",
+    );
     for (commands, reply) in [
         ("GET a", "$1\r\n1"),
+        ("GET none", "$-1"),
         ("MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n2"),
         ("EXISTS a b c", ":2"),
-        ("SCARD t", ":2"),
+        ("HGET h f", "$1\r\nv"),
+        ("LRANGE l 0 -1", "*1\r\n$1\r\nx"),
         ("SINTER s t", "*1\r\n$1\r\nx"),
     ] {
-        assert_eq!(
-            local(&cluster, commands).as_deref(),
-            Some(reply),
-            "{commands}"
-        );
+        assert_eq!(until_local(&cluster, commands), reply, "{commands}");
     }
     for commands in [
         "MULTI; GET a; EXEC",
@@ -64,6 +84,7 @@ fn only_read_only_commands_are_local() {
         assert_eq!(local(&cluster, commands), None, "{commands}");
     }
     for prelude in ["WATCH b", "HELLO 3; CLIENT TRACKING ON"] {
+        until_local(&cluster, "GET a");
         let before = cluster.nodes[0].metrics().local_reads.get();
         assert_eq!(
             cluster.execute(0, &format!("{prelude}; GET a")).0,
@@ -78,85 +99,92 @@ fn only_read_only_commands_are_local() {
 }
 
 #[test]
-fn a_node_without_a_copy_asks_the_owners() {
+fn a_write_at_another_node_is_read_locally_after_its_report() {
+    let cluster = cluster_of(3);
+    until_local(&cluster, "GET a");
+    promptly(&cluster, 1, "SET a 1");
+    run_for(&cluster.world, ROUND_TRIP * 2);
+    assert_eq!(local(&cluster, "GET a").as_deref(), Some("$1\r\n1"));
+}
+
+#[test]
+fn a_node_without_a_copy_asks_one_owner() {
     let cluster = cluster_of(5);
-    for (is_owned, round_trips) in [(true, 0), (false, 1)] {
-        let key = cluster.keys(is_owned).next().unwrap();
-        cluster.execute(1, &format!("SET {key} 1"));
-        let (reply, took) = cluster.execute(0, &format!("GET {key}"));
-        assert_eq!(
-            (&*reply, took.as_micros() / ROUND_TRIP.as_micros()),
-            ("$1\r\n1", round_trips)
-        );
+    let key = cluster.keys(false).next().unwrap();
+    cluster.execute(1, &format!("SET {key} 1"));
+    let read = || promptly(&cluster, 0, &format!("GET {key}"));
+    let sent = || {
+        cluster.nodes[0]
+            .metrics()
+            .nonlocal_reads
+            .get(NonLocalCause::OneOwner)
+            .get()
+    };
+    (0..100).for_each(|_| _ = read());
+    let before = sent();
+    let (reply, took) = read();
+    assert_eq!(
+        (
+            &*reply,
+            took.as_micros() / ROUND_TRIP.as_micros(),
+            sent() - before
+        ),
+        ("$1\r\n1", 1, 1)
+    );
+}
+
+#[test]
+fn no_change_is_missed_behind_broken_links() {
+    for peers in [&[1][..], &[2], &[1, 2]] {
+        for change in [
+            "DEL a",
+            "FLUSHDB",
+            "MULTI; DEL a; SET b 1; EXEC",
+            "RENAME a b",
+        ] {
+            let cluster = cluster_of(3);
+            cluster.execute(1, "SET a 1");
+            until_local(&cluster, "GET a");
+            peers
+                .iter()
+                .for_each(|peer| connect(&cluster, 0, *peer, true));
+            assert!(local(&cluster, "GET a").is_some());
+            let (reply, _) = promptly(&cluster, 1, change);
+            assert!(!reply.starts_with('-'), "{peers:?} {change}: {reply}");
+            assert_ne!(
+                promptly(&cluster, 0, "GET a").0,
+                "$1\r\n1",
+                "{peers:?} {change}"
+            );
+        }
     }
 }
 
 #[test]
-fn a_node_that_is_cut_off_stops_within_a_second_and_catches_up_before_it_resumes() {
+fn a_paused_reader_delays_a_write_by_its_permit_and_then_reads_it() {
     let cluster = cluster_of(3);
     cluster.execute(1, "SET a 1");
-    [1, 2]
-        .into_iter()
-        .for_each(|peer| connect(&cluster, 0, peer, true));
-    assert!(local(&cluster, "GET a").is_some());
-    run_for(&cluster.world, Duration::from_secs(1));
-    assert_eq!(local(&cluster, "GET a"), None);
-    assert_eq!(cluster.execute(1, "SET a 2").0, "+OK");
-
-    // Only anti-entropy with node 2 can deliver the write, because node 1 keeps the hint.
-    connect(&cluster, 0, 2, false);
-    let first = (0..6000).find_map(|_| local(&cluster, "GET a"));
-    assert_eq!(first.as_deref(), Some("$1\r\n2"));
-}
-
-#[test]
-fn a_node_does_not_read_locally_right_after_a_pause() {
-    let cluster = cluster_of(3);
-    cluster.execute(1, "SET a 1");
-    cluster.world.pause(HostId(0), Duration::from_secs(6));
+    until_local(&cluster, "GET a");
+    cluster.world.pause(HostId(0), Duration::from_secs(2));
     let read = cluster.spawn(0, |mut client| async move {
         execute(&mut client, "GET a").await
     });
-    assert_eq!(cluster.execute(1, "SET a 2").0, "+OK");
+    let (reply, took) = promptly(&cluster, 1, "SET a 2");
+    assert!(
+        reply == "+OK" && took < Duration::from_millis(200) + ROUND_TRIP * 2,
+        "{reply} after {took:?}"
+    );
     run_for(&cluster.world, Duration::from_secs(3));
     assert_eq!(read.try_recv().unwrap(), "$1\r\n2");
-    assert_eq!(cluster.nodes[0].metrics().local_reads.get(), 0);
 }
 
 #[test]
 fn local_reads_continue_while_another_owner_is_down() {
     let cluster = cluster_of(3);
     cluster.execute(1, "SET a 1");
+    until_local(&cluster, "GET a");
     [0, 1]
         .into_iter()
         .for_each(|peer| connect(&cluster, 2, peer, true));
     assert!((0..1000).all(|_| local(&cluster, "GET a").is_some()));
-}
-
-#[test]
-fn a_backlog_of_hints_stops_local_reads_until_it_is_delivered() {
-    let cluster = RedisCluster::with(3, ROUND_TRIP, |_, config| {
-        config.server.resp.reads = Reads::Local;
-        config.background.bytes_per_second_max = 64 << 10;
-    });
-    connect(&cluster, 0, 1, true);
-    let value = "x".repeat(10_000);
-    cluster.execute(
-        1,
-        &format!(
-            "{}SET last 1",
-            String::from_iter((0..100).map(|it| format!("SET k{it} {value}; ")))
-        ),
-    );
-    run_for(&cluster.world, Duration::from_secs(10));
-    assert_eq!(
-        local(&cluster, "EXISTS last").as_deref(),
-        Some(":0"),
-        "node 0 cannot know of the hints"
-    );
-
-    connect(&cluster, 0, 1, false);
-    assert!((0..3000).any(|_| local(&cluster, "EXISTS last").is_none()));
-    let first = (0..6000).find_map(|_| local(&cluster, "EXISTS last"));
-    assert_eq!(first.as_deref(), Some(":1"));
 }

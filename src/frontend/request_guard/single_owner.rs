@@ -64,6 +64,10 @@ impl RequestGuard {
         arrived: Monotonic,
         first: &Key,
     ) -> Option<SingleOwnerRequests<'_>> {
+        self.coordinator
+            .fast_path
+            .may_read_locally()
+            .then_some(())?;
         self.begin(api, arrived, |options| {
             self.coordinator.fast_path.local_reader(first, options)
         })
@@ -78,8 +82,14 @@ impl RequestGuard {
         visit: impl FnMut(Borrowed<'_>) -> Option<()>,
     ) -> Option<()> {
         let epoch = self.wal.epoch();
-        (self.begin_single_owner(api, arrived, keys.first()?)?)
-            .get(keys.len(), |owner| owner.read_borrowed(keys, visit))?;
+        let first = keys.first()?;
+        let local_reads = || {
+            (self.limits.accepts_local()).then(|| self.begin_local_reads(api, arrived, first))?
+        };
+        (self
+            .begin_single_owner(api, arrived, first)
+            .or_else(local_reads)?)
+        .get(keys.len(), |owner| owner.read_borrowed(keys, visit))?;
         self.wal.write(()).into_inner();
         (!self.wal.has_failed_since(epoch)).then_some(())
     }

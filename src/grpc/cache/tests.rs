@@ -66,6 +66,7 @@ fn get_response(hit: Option<Hit>) -> pb::GetResponse {
         degraded: false,
         updated: None,
         envelope: None,
+        is_local: false,
     };
     pb::GetRequest::response(done, None).into()
 }
@@ -243,6 +244,7 @@ fn explanation() -> Explanation {
             (Stage::Admission, Duration::from_micros(100)),
             (Stage::Quorum, Duration::from_micros(850)),
         ],
+        read_path: None,
     }
 }
 
@@ -268,6 +270,7 @@ fn a_response_contains_the_explanation() {
         degraded: false,
         updated: None,
         envelope: None,
+        is_local: false,
     };
     let clock = LeapClock::default();
     drop(clock.sleep(Duration::from_micros(5_000_900)));
@@ -314,6 +317,7 @@ fn a_response_contains_the_explanation() {
             stage("answer", 50),
         ],
         total_micros: 900,
+        read_path: String::new(),
     };
     assert_eq!(*explain, expected);
 }

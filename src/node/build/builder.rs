@@ -209,6 +209,7 @@ impl<'a> Builder<'a> {
             Arc::clone(&hints),
             Arc::clone(&map.snapshot),
             Arc::clone(&clock),
+            Arc::clone(&hybrid),
             Arc::clone(metrics),
         ));
         let replica = self.replica(&store, &wal, &hybrid, &map);
@@ -320,6 +321,7 @@ impl<'a> Builder<'a> {
                 |it| summary::decode_function(it).or_else(|| resp::decode_function(it)),
                 value_limits(self.config),
             )
+            .with_local_answers(Arc::clone(&self.dependencies.clock))
             .with_staging_limits(self.dependencies.staging);
         Arc::new(replica.traced(self.traces.tracer.clone()))
     }

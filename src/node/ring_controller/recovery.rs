@@ -16,6 +16,8 @@ use shard_cache_proto::peer;
 use tokio::sync::mpsc;
 
 use super::{DRIFT_MAX_MILLIS, RecoveryPhase, RingController, RingOffer, Unconfirmed, difference};
+use shard_cache_core::permits::GRANT_TIME;
+
 use crate::{
     clock::{Clock as _, Monotonic},
     ring::{
@@ -94,6 +96,8 @@ impl RingController {
             Ok(Some(mut loaded)) => match loaded.ring.take() {
                 Some(ring) => {
                     tracing::info!(records, ?took, ending = ?loaded.ending, "loaded the data directory");
+                    // The previous process may have given permits, whose readers this one would not name.
+                    context.clock.sleep(GRANT_TIME.saturating_sub(took)).await;
                     return self.keep(loaded, ring).await;
                 }
                 None => StartOutcome::NotMember,

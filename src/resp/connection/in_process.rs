@@ -42,11 +42,6 @@ impl InProcessClient {
         }
     }
 
-    /// Overrides `server.resp.reads`, as the setting of a user does.
-    pub const fn set_reads(&mut self, reads: crate::config::Reads) {
-        self.session.reads = reads;
-    }
-
     /// Executes a command, which consists of its name and its arguments. Returns the encoded reply.
     pub async fn execute(&mut self, command: &[Bytes]) -> Bytes {
         self.session.begin_batch();
@@ -98,6 +93,7 @@ impl InProcessClient {
             arrived: self.route.guard.clock.monotonic(),
             trace: None,
             place,
+            accepts_local: false,
         }
     }
 
@@ -123,7 +119,8 @@ impl InProcessClient {
     }
 
     async fn run(&mut self, mut step: Step) -> Reply {
-        let requests = self.requests(ReplyPlace::Next);
+        let mut requests = self.requests(ReplyPlace::Next);
+        requests.accepts_local = self.session.reads_locally() && local_reads::is_read(&step);
         let reply = match self.run_synchronously(&mut step, requests.arrived) {
             Some(reply) => reply,
             None => requests.run_step(step).await,

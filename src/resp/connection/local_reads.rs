@@ -1,4 +1,4 @@
-//! Answers read-only commands from this node's own copies, for clients with `server.resp.reads: local`. If a function of this
+//! Answers read-only commands from this node's own copies, for clients with local reads. If a function of this
 //! module returns `None`, the command needs a quorum read.
 
 use std::sync::Arc;

@@ -26,7 +26,7 @@ const MULTI_GET_KEYS_MAX: usize = 128;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum CommandPath {
-    /// Synchronously from this node's copy, which may be outdated.
+    /// Synchronously from this node's copy, if that is clean.
     LocalRead,
     /// Synchronously on the store, because only this node owns the keys.
     SingleOwner,

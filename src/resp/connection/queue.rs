@@ -195,7 +195,9 @@ impl Connection {
         }
         // The replies of a batch never wait for room. All of them count as being ahead of others.
         let end = self.window.first().wrapping_add(self.window.len());
-        let (requests, mut places) = (self.requests_at(end), Vec::with_capacity(count));
+        let (mut requests, mut places) = (self.requests_at(end), Vec::with_capacity(count));
+        requests.accepts_local = matches!(batch, BatchKind::Read(_) | BatchKind::Evaluate)
+            && self.session.reads_locally();
         let members = self.queued.extract_if(.., |it| can_join(it)).take(count);
         let steps = members.map(|it| {
             places.push(it.place);

@@ -136,7 +136,7 @@ impl Session {
         Self {
             client: port.clients.connect(&port.guard, socket),
             identity: Identity::new(&port.guard, is_certified),
-            reads: port.guard.limits.reads,
+            reads: port.guard.limits.resp_reads,
             port,
             protocol: Protocol::default(),
             database: Database::DEFAULT,

@@ -3,7 +3,7 @@
 use std::{sync::Arc, task::Context};
 
 use super::{
-    Connection, Event,
+    Connection, Event, local_reads,
     path::{Choice, CommandPath, changes_of_one_key},
     window::Place,
 };
@@ -87,7 +87,8 @@ impl Connection {
         path: CommandPath,
         context: &mut Context<'_>,
     ) {
-        let (requests, window) = (self.requests_at(place), &mut self.window);
+        let (mut requests, window) = (self.requests_at(place), &mut self.window);
+        requests.accepts_local = self.session.reads_locally() && local_reads::is_read(&step);
         match (span, path == CommandPath::Transaction) {
             (None, false) => window.start(place, step.run(requests), context),
             (None, true) => window.start(place, step.join(requests), context),
@@ -130,9 +131,9 @@ impl Connection {
                     }
                     _ => None,
                 });
-                let work = self
-                    .requests_at(places[0])
-                    .get_many_together(commands.collect());
+                let mut requests = self.requests_at(places[0]);
+                requests.accepts_local = self.session.reads_locally();
+                let work = requests.get_many_together(commands.collect());
                 self.window.start_batch(places, work, context);
             }
             (_, first) => {

@@ -34,7 +34,7 @@ impl Requests {
             (Command::Get, Form::Value)
         };
         let guard = &self.route.guard;
-        let results = match guard.default_options(self.arrived) {
+        let results = match self.read_options() {
             Ok(options) => guard.read_batch(Api::Resp, op, &keys, options).await,
             Err(_) => vec![None; keys.len()],
         };
@@ -102,7 +102,7 @@ impl Requests {
     ) -> Reply {
         self.place = ReplyPlace::Combined;
         let (guard, mut singles) = (&self.route.guard, Vec::new());
-        let results = match guard.default_options(self.arrived) {
+        let results = match self.read_options() {
             Ok(options) => guard.read_batch(Api::Resp, Op::Get, &keys, options).await,
             Err(_) => vec![None; keys.len()],
         };

@@ -387,7 +387,7 @@ impl Requests {
                 .map_while(|name| key_of(&guard.limits, database, name.clone()).ok()),
         );
         let may_batch = keys.len() == names.len() && tracked.is_none() && self.trace.is_none();
-        let (true, Ok(options)) = (may_batch, guard.default_options(self.arrived)) else {
+        let (true, Ok(options)) = (may_batch, self.read_options()) else {
             let commands = names.iter().map(|name| (name.clone(), command.clone()));
             return Box::pin(self.each(database, commands, detail)).await;
         };

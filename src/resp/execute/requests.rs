@@ -185,9 +185,19 @@ pub(in crate::resp) struct Requests {
     /// The span of the command, if it is sampled for tracing.
     pub(in crate::resp) trace: Option<Arc<SpanScope>>,
     pub(in crate::resp) place: ReplyPlace,
+    /// Whether an owner may answer the command's reads from its own copy.
+    pub(in crate::resp) accepts_local: bool,
 }
 
 impl Requests {
+    /// The options of a batch of reads.
+    pub(super) fn read_options(&self) -> Result<RequestOptions, ApiError> {
+        Ok(RequestOptions {
+            accepts_local: self.accepts_local,
+            ..self.route.guard.default_options(self.arrived)?
+        })
+    }
+
     /// Returns a copy whose deadlines count from now, so that each part of a long command has its own timeout.
     pub(in crate::resp) fn with_new_deadline(&self) -> Self {
         Self {
@@ -195,6 +205,7 @@ impl Requests {
             arrived: self.route.guard.clock.monotonic(),
             trace: self.trace.clone(),
             place: self.place,
+            accepts_local: self.accepts_local,
         }
     }
 
@@ -216,6 +227,7 @@ impl Requests {
             route: Arc::new(route),
             trace: self.trace.clone(),
             place: self.place,
+            accepts_local: false,
         }
     }
 
@@ -376,6 +388,7 @@ impl Requests {
                 },
                 awaits_outcome: true,
                 detail,
+                accepts_local: self.accepts_local && route.tracked.is_none() && !detail.is_peek(),
             };
             let read =
                 (!op.is_write() && !route.absent_watches.is_empty()).then(|| Box::new(key.clone()));

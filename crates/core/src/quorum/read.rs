@@ -10,10 +10,15 @@
 //! If no answer has a value, an owner that has not answered may have one of any version up to the highest mark. The read
 //! therefore asks that owner too. If it is unreachable, the mark counts as a ghost, which the read writes back.
 
+mod readers;
+
 use bytes::Bytes;
 use smallvec::SmallVec;
 
-use super::{OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement, QuorumRule};
+pub use self::readers::ReaderRule;
+use super::{
+    OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement, QuorumRule, readers::NamedReaders,
+};
 use crate::{
     operation::{Failure, ReadReply, RecordReply},
     ring::slot::Vote,
@@ -113,6 +118,15 @@ pub struct ReadTally {
     hedged: OwnerSet,
     /// Whether the read only chooses the version of a write, so that its miss need not be final.
     precedes_write: bool,
+    readers: NamedReaders,
+    reader_rule: ReaderRule,
+    /// Owners whose answers the read waits for unless they are late, although a quorum has answered.
+    awaited: OwnerSet,
+    /// The owner that is asked alone, because its answer is probably local.
+    asked_alone: OwnerSet,
+    accepts_local: bool,
+    /// Whether a local answer has replaced all others.
+    is_local: bool,
     /// By position. The default replication factor needs no allocation.
     replies: SmallVec<Option<ReadReply>, 3>,
 }
@@ -129,6 +143,12 @@ impl ReadTally {
             stalled: OwnerSet::NONE,
             hedged: OwnerSet::NONE,
             precedes_write: false,
+            readers: NamedReaders::default(),
+            reader_rule: ReaderRule::Read { write_quorum: 0 },
+            awaited: OwnerSet::NONE,
+            asked_alone: OwnerSet::NONE,
+            accepts_local: false,
+            is_local: false,
             replies: match usize::from(requirement.owners) {
                 ..=3 => SmallVec::inline([None, None, None]),
                 owners => smallvec::from_elem(None, owners),
@@ -150,10 +170,14 @@ impl ReadTally {
     /// Records that no client sees the result, because the read only chooses the version of a write.
     pub const fn precede_write(&mut self) {
         self.precedes_write = true;
+        self.reader_rule = ReaderRule::Ignore;
     }
 
     /// Adds the answer of the owner at `position`. A late answer replaces a failure.
     pub fn record_reply(&mut self, position: u8, reply: ReadReply) {
+        if !self.admit_reply(position, &reply) {
+            return;
+        }
         if let Some(current) = self.replies.get_mut(usize::from(position)) {
             match current {
                 None | Some(ReadReply::Failed(_)) => *current = Some(reply),
@@ -175,6 +199,14 @@ impl ReadTally {
     /// The state of the read.
     #[must_use]
     pub fn outcome(&self) -> ReadOutcome {
+        let outcome = self.outcome_of_quorum();
+        match self.involves_readers() {
+            true => self.outcome_of_readers(outcome),
+            false => outcome,
+        }
+    }
+
+    fn outcome_of_quorum(&self) -> ReadOutcome {
         let (good, prompt, late, unasked) = self.count_by_state();
         let is_enough = good >= self.requirement.required && self.is_rule_met();
         if is_enough && !self.depends_on_other_owners() {
@@ -270,9 +302,13 @@ impl ReadTally {
     }
 
     /// Whether the read is degraded: fewer owners than required have answered, or those that answered may lack writes
-    /// of earlier configurations.
+    /// of earlier configurations, or a reader may still return an older version.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
+        self.lacks_quorum() || !self.missing_readers().is_empty()
+    }
+
+    fn lacks_quorum(&self) -> bool {
         self.answered() < self.requirement.required || !self.is_rule_met()
     }
 
@@ -306,6 +342,9 @@ impl ReadTally {
     /// one has the record. Also returns the number of answers. In any other case, returns `None` and changes nothing.
     #[inline]
     pub fn take_unanimous(&mut self) -> Option<(Newest, u8)> {
+        if self.is_local || !self.missing_readers().is_empty() {
+            return None;
+        }
         let (mut agreed, mut answers, mut has_full, mut holder) = (None, 0, false, None);
         for (position, reply) in (0u8..).zip(&self.replies) {
             let Some(reply) = reply else { continue };
@@ -555,6 +594,9 @@ impl ReadTally {
     /// store nothing below a higher version.
     #[must_use]
     pub fn holders(&self, version: Version) -> u8 {
+        if self.is_local {
+            return self.requirement.owners;
+        }
         let votes = self.votes(|reply| match reply {
             ReadReply::Holds { held, .. } => held.version() == version,
             ReadReply::Miss { absence, .. } => absence.known() == Some(version),

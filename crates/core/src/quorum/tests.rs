@@ -11,14 +11,8 @@ use crate::{
     version::{Stamp, Version},
 };
 
-const FULL: Vote = Vote {
-    is_full: true,
-    carry: None,
-};
-const EMPTY: Vote = Vote {
-    is_full: false,
-    carry: None,
-};
+const FULL: Vote = Vote::FULL;
+const EMPTY: Vote = Vote::of(false, None);
 
 const TWO_OF_THREE: QuorumRequirement = QuorumRequirement {
     owners: 3,
@@ -257,10 +251,7 @@ const fn carrying(number: u32) -> Vote {
         number,
         owners: 9,
     };
-    Vote {
-        is_full: false,
-        carry: Some(Carry { of, cover: 2 }),
-    }
+    Vote::of(false, Some(Carry { of, cover: 2 }))
 }
 
 #[test]

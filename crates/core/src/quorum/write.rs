@@ -2,7 +2,10 @@
 //! *quorum*, *full* and *configuration*. A *hint* is a copy of the record that the coordinator keeps for an owner that
 //! missed it.
 
-use super::{OWNERS_MAX, OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement};
+use super::{
+    OWNERS_MAX, OwnerAnswer, OwnerReply, OwnerSet, QuorumRequirement, QuorumRule,
+    readers::{NamedReaders, Uninformed},
+};
 use crate::{
     operation::{Failure, Origin, WriteReply},
     ring::slot::Vote,
@@ -14,7 +17,7 @@ use crate::{
 pub enum WriteOutcome {
     /// The answers so far do not decide the outcome.
     Open,
-    /// Enough owners have stored the record.
+    /// Enough owners have stored the record, and the readers that they name are informed.
     Acknowledged,
     /// An owner has a newer version. Retry with a version above it.
     Superseded {
@@ -71,12 +74,6 @@ impl OnNewer {
     }
 }
 
-/// How the answer of a full owner counts towards a quorum.
-const FULL: Vote = Vote {
-    is_full: true,
-    carry: None,
-};
-
 /// The owners' answers to one write attempt. Small, because every write in flight has one.
 #[derive(Clone, Debug)]
 pub struct WriteTally {
@@ -92,6 +89,9 @@ pub struct WriteTally {
     proposer: u8,
     /// Whether the proposer has not been sent its copy.
     is_withheld: bool,
+    readers: NamedReaders,
+    /// Whether a reader is informed only if it has stored the record.
+    needs_acceptance: bool,
     /// All other answers, by position.
     other_replies: Option<Box<[Option<WriteReply>; OWNERS_MAX]>>,
 }
@@ -99,7 +99,7 @@ pub struct WriteTally {
 impl WriteTally {
     /// Creates a tally without answers.
     #[must_use]
-    pub const fn new(requirement: QuorumRequirement, on_newer: OnNewer) -> Self {
+    pub fn new(requirement: QuorumRequirement, on_newer: OnNewer) -> Self {
         Self {
             requirement,
             on_newer,
@@ -108,6 +108,8 @@ impl WriteTally {
             stalled: OwnerSet::NONE,
             proposer: u8::MAX,
             is_withheld: false,
+            readers: NamedReaders::default(),
+            needs_acceptance: false,
             other_replies: None,
         }
     }
@@ -121,6 +123,13 @@ impl WriteTally {
             is_withheld: true,
             ..Self::new(requirement, OnNewer::Propose)
         }
+    }
+
+    /// Makes this the tally of a proposed transaction, which each named reader must accept. Its outcome is `Hopeless` if one does
+    /// not. `readers` are those that the proposer names.
+    pub fn require_acceptance(&mut self, readers: OwnerSet) {
+        self.needs_acceptance = true;
+        self.readers.name(OwnerSet::of(self.proposer), readers);
     }
 
     /// If a peer has accepted the proposal, returns the position of the proposer, which must now get its copy.
@@ -139,9 +148,12 @@ impl WriteTally {
         (self.is_withheld).then(|| owners.filter(|it| !self.may_have_stored(*it)).collect())
     }
 
-    /// Counts full owners that have already returned the record to a read.
-    pub const fn count_holders(&mut self, holders: OwnerSet) {
+    /// Counts full owners that have already returned the record to a read, and the readers that this read has found.
+    pub fn count_holders(&mut self, holders: OwnerSet, readers: OwnerSet) {
         self.stored = holders;
+        if !holders.is_empty() {
+            self.readers.name(holders, readers);
+        }
     }
 
     /// Adds the answer of the owner at `position`. Only the owner's first answer counts, except that a late answer
@@ -154,10 +166,13 @@ impl WriteTally {
         if !is_open || usize::from(position) >= OWNERS_MAX {
             return;
         }
+        if let WriteReply::Stored { vote, .. } | WriteReply::Newer { vote, .. } = reply {
+            self.note_readers(position, vote);
+        }
         let (other, is_replaced) = match reply {
-            WriteReply::Stored { replaced, vote } if vote == FULL => (None, replaced),
+            WriteReply::Stored { replaced, vote } if vote.is_full => (None, replaced),
             // The proposer gets its copy as a valid write, so this answer confirms it.
-            WriteReply::Newer { vote, .. } if position == self.proposer && vote == FULL => {
+            WriteReply::Newer { vote, .. } if position == self.proposer && vote.is_full => {
                 (None, false)
             }
             other => (Some(other), false),
@@ -174,11 +189,87 @@ impl WriteTally {
         }
     }
 
+    /// One quorum's readers suffice, so later answers add none. A write that any owner can acknowledge waits for no reader.
+    #[inline]
+    fn note_readers(&mut self, position: u8, vote: Vote) {
+        if vote.is_overwritten && !self.needs_acceptance {
+            self.readers.informed.insert(position);
+        }
+        if !vote.readers.is_empty()
+            && self.requirement.rule != QuorumRule::AnyOwner
+            && !self.has_quorum()
+        {
+            self.readers.name(OwnerSet::of(position), vote.readers);
+        }
+    }
+
+    #[inline]
+    fn has_quorum(&self) -> bool {
+        self.stored() >= self.requirement.required
+            && (self.other_replies.is_none() || self.is_rule_met())
+    }
+
+    /// The named readers that are not informed.
+    #[inline]
+    fn missing_readers(&self) -> OwnerSet {
+        let missing = self.readers.open() - self.stored;
+        if missing.is_empty() || self.other_replies.is_none() {
+            return missing;
+        }
+        let has_stored = |it: &u8| matches!(self.reply_of(*it), Some(WriteReply::Stored { .. }));
+        missing - missing.iter().filter(has_stored).collect()
+    }
+
+    /// The owners without an answer.
+    fn silent(&self) -> OwnerSet {
+        let owners = 0..self.requirement.owners;
+        owners.filter(|it| self.reply_of(*it).is_none()).collect()
+    }
+
+    /// Whether a quorum has the record, and the outcome is open only because of readers.
+    #[must_use]
+    #[inline]
+    pub fn awaits_readers(&self) -> bool {
+        !self.is_withheld && !self.missing_readers().is_empty() && self.has_quorum()
+    }
+
+    /// The readers that the coordinator must begin to inform.
+    #[must_use]
+    #[inline]
+    pub fn uninformed(&self) -> Option<Uninformed> {
+        let may_be_due = self.readers.is_overdue() || self.other_replies.is_some();
+        (may_be_due && self.awaits_readers()).then_some(())?;
+        self.readers.due(self.missing_readers(), self.silent())
+    }
+
+    pub const fn readers_mut(&mut self) -> &mut NamedReaders {
+        &mut self.readers
+    }
+
+    /// Whether an answer has named a reader.
+    #[must_use]
+    #[inline]
+    pub const fn names_readers(&self) -> bool {
+        !self.readers.named.is_empty()
+    }
+
+    /// The readers that have stored the record, if it is stable: a quorum has it, and all named readers are informed.
+    #[must_use]
+    #[inline]
+    pub fn stable_readers(&self) -> OwnerSet {
+        let holders = self.readers.named & self.stored;
+        match holders.is_empty() || self.is_withheld || !self.has_quorum() || self.awaits_readers()
+        {
+            true => OwnerSet::NONE,
+            false => holders,
+        }
+    }
+
     fn reply_of(&self, position: u8) -> Option<WriteReply> {
         if self.stored.contains(position) {
             return Some(WriteReply::Stored {
                 replaced: self.replaced.contains(position),
-                vote: FULL,
+                vote: Vote::FULL,
             });
         }
         *self.other_replies.as_ref()?.get(usize::from(position))?
@@ -192,6 +283,32 @@ impl WriteTally {
     #[must_use]
     #[inline]
     pub fn outcome(&self) -> WriteOutcome {
+        match self.outcome_of_quorum() {
+            WriteOutcome::Acknowledged if self.names_readers() => self.outcome_of_readers(),
+            outcome => outcome,
+        }
+    }
+
+    #[inline]
+    fn outcome_of_readers(&self) -> WriteOutcome {
+        if !self.needs_acceptance {
+            return match self.awaits_readers() {
+                true => WriteOutcome::Open,
+                false => WriteOutcome::Acknowledged,
+            };
+        }
+        let missing = self.missing_readers() - OwnerSet::of(self.proposer);
+        if missing.is_empty() {
+            WriteOutcome::Acknowledged
+        } else if self.readers.is_overdue() || !(missing - self.silent()).is_empty() {
+            WriteOutcome::Hopeless
+        } else {
+            WriteOutcome::Open
+        }
+    }
+
+    #[inline]
+    fn outcome_of_quorum(&self) -> WriteOutcome {
         let stored = self.stored();
         if self.other_replies.is_none() {
             // All owners that have stored the record are full.
@@ -210,8 +327,10 @@ impl WriteTally {
     #[inline]
     pub fn unanimous(&self) -> Option<(u8, bool)> {
         let stored = self.stored.len();
-        (self.other_replies.is_none() && stored >= self.requirement.required)
-            .then_some((stored, self.replaced != OwnerSet::NONE))
+        (self.other_replies.is_none()
+            && stored >= self.requirement.required
+            && self.missing_readers().is_empty())
+        .then_some((stored, self.replaced != OwnerSet::NONE))
     }
 
     /// The outcome if an answer is not that of a full owner which has stored the record.
@@ -312,10 +431,10 @@ impl WriteTally {
     }
 
     /// Whether the write is degraded: fewer owners than required have stored the record, or those that stored it may
-    /// lack writes of earlier configurations.
+    /// lack writes of earlier configurations, or a reader may still return an older version.
     #[must_use]
     pub fn is_degraded(&self) -> bool {
-        self.stored() < self.requirement.required || !self.is_rule_met()
+        !self.has_quorum() || self.awaits_readers()
     }
 
     const fn may_degrade(&self) -> bool {

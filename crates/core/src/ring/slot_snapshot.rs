@@ -256,16 +256,18 @@ impl SlotSnapshot {
     pub fn vote(&self, slot: Slot, requested: SlotConfiguration) -> Option<Vote> {
         let (role, SharedConfiguration { id, .. }) = self.access(slot)?;
         let may = role.is_owner && !role.is_closed && *id == requested;
-        may.then(|| Vote {
-            is_full: role.is_full,
-            carry: role.carry.as_deref().copied(),
-        })
+        may.then(|| Vote::of(role.is_full, role.carry.as_deref().copied()))
     }
 
     /// Whether this node is a full owner of the slot.
     pub fn is_full(&self, slot: Slot) -> bool {
         self.access(slot)
             .is_some_and(|(role, _)| role.is_owner && role.is_full)
+    }
+
+    pub fn has_single_owner(&self, slot: Slot) -> bool {
+        self.access(slot)
+            .is_some_and(|(_, shared)| shared.single_owner.is_some())
     }
 
     /// Whether [`PublishedSlots::of_single_owner`] has a result for every key. Requests then need not look up their slots.
@@ -343,6 +345,12 @@ impl PublishedSlots {
     /// The current snapshot, to be used for one attempt of a request.
     pub fn load(&self) -> Arc<SlotSnapshot> {
         self.snapshot.load_full()
+    }
+
+    /// Whether this is the current snapshot.
+    #[inline]
+    pub fn is_published(&self, snapshot: &Arc<SlotSnapshot>) -> bool {
+        Arc::ptr_eq(&self.snapshot.load(), snapshot)
     }
 
     pub fn configuration(&self, slot: Slot) -> Option<Configuration> {

@@ -37,21 +37,31 @@ impl Store {
     /// Reads keys at one instant, and calls `visit` for each in order. Hits count as accesses.
     ///
     /// Stops and returns `None` if `visit` does, or at a key that needs [`Self::read`]: it has a large value or an intent, or
-    /// is in doubt.
+    /// is in doubt. With `needs_clean`, also stops at a key for which [`Self::read_clean`] fails.
     #[inline]
     pub fn read_borrowed(
         &self,
         keys: &[Key],
         now_millis: u64,
+        needs_clean: bool,
         mut visit: impl FnMut(Borrowed<'_>) -> Option<()>,
     ) -> Option<()> {
         if let [key] = keys {
             let probe = self.probe(key);
-            return lock(self.shard(probe.position.slot())).lend(&probe, now_millis, visit);
+            return lock(self.shard(probe.position.slot())).lend(
+                &probe,
+                now_millis,
+                needs_clean,
+                visit,
+            );
         }
         let mut probes = keys.iter().map(|key| self.probe(key));
         let mut shards = self.lock_all(probes.clone());
         shards.prefetch(self, probes.clone(), Prefetch::Read);
-        probes.try_for_each(|probe| shards.of(self, &probe).lend(&probe, now_millis, &mut visit))
+        probes.try_for_each(|probe| {
+            shards
+                .of(self, &probe)
+                .lend(&probe, now_millis, needs_clean, &mut visit)
+        })
     }
 }

@@ -88,11 +88,6 @@ impl Coordinator {
         self.context.is_single_owner(key)
     }
 
-    /// Tells local reads which keys the sequencer has changed for this node. `None` if it has not listed the keys.
-    pub fn note_forwarded(&self, changed: Option<Vec<Key>>) {
-        self.context.note_forwarded(changed);
-    }
-
     /// The sequencer of a transaction on these keys, unless that is this node. It is none of `failed`. With `KeyHash::Redis`,
     /// keys that have one hash tag have their executor as their sequencer.
     #[must_use]
@@ -129,6 +124,7 @@ impl Coordinator {
     /// Rejects new requests. Requests in progress continue.
     pub fn stop_admitting(&self) {
         self.context.stop_admitting();
+        self.context.reader.has_news.notify_one();
     }
 
     /// Checks whether the node accepts requests. Called once for each request, before any other work. A request that
@@ -217,18 +213,6 @@ impl Coordinator {
     #[must_use]
     pub fn has_updates(&self) -> bool {
         self.updates.has_queues() || self.transactions.is_resolving()
-    }
-
-    /// The ids of the nodes for which this one has a backlog of hints.
-    #[must_use]
-    pub fn hint_targets(&self) -> Vec<u64> {
-        self.context.in_flight.hints().lagging_targets()
-    }
-
-    /// Whether [`Self::note_forwarded`] needs the changed keys.
-    #[must_use]
-    pub fn keeps_backlog(&self) -> bool {
-        self.context.map.backlog.is_kept()
     }
 
     /// Orders this node's later requests on a key after a forward with an unknown outcome.

@@ -6,11 +6,10 @@
 //! - `write_attempts`: sends a record to the owners. `dispatch`: sends the operations of a batch. `messages`: forwarded requests.
 //! - `chain`: batches of proposals that become visible in their order.
 //! - `large_values`: patches, references and fetches instead of whole values.
-//! - `fences`: the keys that have a write with an unknown outcome. `backlog`: the writes that this node's copies lack.
+//! - `fences`: the keys that have a write with an unknown outcome. `readers`: tells readers of stable records.
 //! - `recorder`: traces and explanations. `counters`: metrics.
 
 mod availability;
-mod backlog;
 pub(super) mod chain;
 mod counters;
 pub(super) mod dispatch;
@@ -22,6 +21,7 @@ pub(super) mod messages;
 mod outcomes;
 mod pauses;
 pub(super) mod preference;
+pub(super) mod readers;
 pub(super) mod recorder;
 mod versions;
 pub(super) mod write_attempts;
@@ -54,6 +54,7 @@ use crate::{
         settings::{OptionalDuration, Policy, Tuning},
     },
     key::{Database, Key, Slot},
+    local_reads::{Grantor, Reader},
     operation::{Lease, Substitute},
     receipts::ReceiptList,
     replica::chains::Chains,
@@ -98,6 +99,12 @@ pub(super) struct RequestAttempt<'a> {
     pub(super) base: Option<&'a Base>,
     /// For a write-back, the full owners that have returned its version to the read.
     pub(super) holders: OwnerSet,
+    /// For a write-back, the readers that the answers to the read have named.
+    pub(super) readers: OwnerSet,
+    /// Whether the read first asks only this node, whose answer is probably local.
+    pub(super) asks_own_alone: bool,
+    /// Whether the owner reports that it could answer the read locally.
+    pub(super) accepts_local: bool,
     /// The owners that a read does not ask.
     pub(super) excluded: OwnerSet,
 }
@@ -123,6 +130,9 @@ impl<'a> RequestAttempt<'a> {
             receipts: None,
             base: None,
             holders: OwnerSet::NONE,
+            readers: OwnerSet::NONE,
+            asks_own_alone: false,
+            accepts_local: false,
             excluded: OwnerSet::NONE,
         }
     }
@@ -140,6 +150,8 @@ pub(super) struct CoordinatorContext {
     pub(super) rewrites: Arc<Rewrites>,
     pub(super) staging: Arc<Staging>,
     pub(super) chains: Arc<Chains>,
+    pub(super) grantor: Arc<Grantor>,
+    pub(super) reader: Arc<Reader>,
     pub(super) wal: Wal,
     pub(super) transport: Arc<dyn PeerTransport>,
     pub(super) flow: Arc<FlowControl>,
@@ -182,6 +194,8 @@ impl CoordinatorContext {
             rewrites: node.rewrites,
             staging: Arc::clone(node.replica.staging()),
             chains: Arc::clone(node.replica.chains()),
+            grantor: Arc::clone(node.replica.grantor()),
+            reader: Arc::clone(node.replica.reader()),
             wal: node.wal,
             flow: node.transport.flow_control(),
             transport: node.transport,

@@ -4,19 +4,22 @@
 //! - `pending`: the table of pending exchanges. No I/O.
 //! - `in_flight`: matches replies to exchanges, and keeps hints for owners that missed a write.
 //! - `read_batch`: the state of an exchange with several reads.
+//! - `readers`: which exchanges wait for readers, and which readers the coordinator must inform.
 //! - `recorder`: receives the events of a request, for metrics, spans and explanations. `replica_requests`: those of one
 //!   exchange.
 
 pub(super) mod in_flight;
 pub mod pending;
 pub(super) mod read_batch;
+pub(super) mod readers;
 pub(super) mod replica_requests;
 
 use std::sync::Arc;
 
-use self::{read_batch::ReadBatch, replica_requests::ReplicaRequests};
+use self::{read_batch::ReadBatch, readers::ReaderWait, replica_requests::ReplicaRequests};
 use super::{
     explanation::{Hint, ReplicaRequest},
+    placement::Placement,
     quorum::{ReadOutcome, ReadTally, WriteOutcome, WriteTally},
 };
 use crate::{
@@ -25,7 +28,7 @@ use crate::{
     receipts::ReceiptList,
     replica::chains::POSITION_BITS,
     ring::slot::Configuration,
-    store::Record,
+    store::{Record, Store},
     update::{UpdateError, UpdateOutcome},
 };
 
@@ -44,17 +47,40 @@ pub(super) enum Exchange {
     /// Atomic updates that this node has queued, or forwarded to another node. Holds their results, or `None` until
     /// they have been executed.
     Updates(Option<UpdateReplies>),
+    /// A message about local reads, and its answer.
+    Permit(Option<OperationReply>),
 }
 
 /// State of a read in flight.
 #[derive(Debug)]
 pub(super) struct ReadExchange {
     pub(super) tally: ReadTally,
+    /// The key's position in the store, and its owners.
+    pub(super) position: u64,
+    pub(super) configuration: Configuration,
     /// Set when the hedging delay (see `hedge::delay`) has passed. The read may then be sent to another owner as well.
     pub(super) hedge_due: bool,
     /// In a prepare round, the highest receipt list among the promises.
     pub(super) receipts: Option<Arc<ReceiptList>>,
     pub(super) requests: Option<Box<ReplicaRequests>>,
+}
+
+impl ReadExchange {
+    pub(super) fn boxed(
+        tally: ReadTally,
+        key: &Key,
+        placement: &Placement,
+        requests: Option<Box<ReplicaRequests>>,
+    ) -> Exchange {
+        Exchange::Read(Box::new(Self {
+            tally,
+            position: Store::place_in(placement.slot, key),
+            configuration: placement.configuration.clone(),
+            hedge_due: false,
+            receipts: None,
+            requests,
+        }))
+    }
 }
 
 /// The results of updates, or why they were not executed.
@@ -70,6 +96,7 @@ fn to_write(reply: OperationReply) -> WriteReply {
         | OperationReply::Promised(..)
         | OperationReply::Reads(_)
         | OperationReply::Accepted
+        | OperationReply::Permit(_)
         | OperationReply::UpdateResults(_) => WriteReply::Failed(Failure::Broken),
     }
 }
@@ -112,9 +139,11 @@ impl pending::Exchange for Exchange {
                     OperationReply::Write(_)
                     | OperationReply::Read(_)
                     | OperationReply::Promised(..)
+                    | OperationReply::Permit(_)
                     | OperationReply::Reads(_) => Some(Err(Failure::Broken)),
                 };
             }
+            Self::Permit(answer) => *answer = Some(reply),
         }
     }
 
@@ -126,7 +155,7 @@ impl pending::Exchange for Exchange {
                 batch.change(position, |it| it.stall(split_place(position).1))
             }
             Self::ReadBatch(batch) => batch.stall(position),
-            Self::Updates(_) => {}
+            Self::Updates(_) | Self::Permit(_) => {}
         }
     }
 
@@ -141,7 +170,7 @@ impl pending::Exchange for Exchange {
                     batch.change(batch_position(index, 0), WriteTally::stall_all);
                 }
             }
-            Self::Updates(_) => {}
+            Self::Updates(_) | Self::Permit(_) => {}
         }
     }
 
@@ -154,21 +183,25 @@ impl pending::Exchange for Exchange {
             Self::ReadBatch(batch) => batch.hedge_due || batch.wanting > 0 || batch.open == 0,
             Self::Read(read) => read.hedge_due || read.tally.outcome() != ReadOutcome::Open,
             Self::Updates(results) => results.is_some(),
+            Self::Permit(answer) => answer.is_some(),
         }
     }
 
     fn is_finished(&self) -> bool {
         match self {
-            Self::Write(write) => write.tally.open() == 0,
-            Self::WriteBatch(batch) => batch.unanswered == 0,
-            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) => false,
+            Self::Write(write) => write.tally.open() == 0 && !write.tally.awaits_readers(),
+            Self::WriteBatch(batch) => {
+                batch.unanswered == 0
+                    && (batch.open == 0 || !batch.writes.iter().any(|it| it.tally.awaits_readers()))
+            }
+            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) | Self::Permit(_) => false,
         }
     }
 
     fn outlives_caller(&self) -> bool {
         match self {
             Self::Write(_) | Self::WriteBatch(_) => true,
-            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) => false,
+            Self::Read(_) | Self::ReadBatch(_) | Self::Updates(_) | Self::Permit(_) => false,
         }
     }
 
@@ -177,7 +210,7 @@ impl pending::Exchange for Exchange {
             Self::Write(write) => write.requests.is_some() || write.has_hint_targets(),
             Self::WriteBatch(batch) => batch.writes.iter().any(WriteExchange::has_hint_targets),
             Self::Read(read) => read.requests.is_some(),
-            Self::ReadBatch(_) | Self::Updates(_) => false,
+            Self::ReadBatch(_) | Self::Updates(_) | Self::Permit(_) => false,
         }
     }
 }
@@ -187,7 +220,7 @@ impl Exchange {
         match self {
             Self::Write(write) => write.requests.as_deref(),
             Self::Read(read) => read.requests.as_deref(),
-            Self::WriteBatch(_) | Self::ReadBatch(_) | Self::Updates(_) => None,
+            Self::WriteBatch(_) | Self::ReadBatch(_) | Self::Updates(_) | Self::Permit(_) => None,
         }
     }
 
@@ -253,15 +286,19 @@ pub(super) struct WriteBatch {
     /// Whether the batch has passed its hedging time. An accepted proposal then no longer waits for the other writes before
     /// this node stores it.
     is_late: bool,
+    reader_wait: ReaderWait,
+    pub(super) is_chain: bool,
 }
 
 impl WriteBatch {
-    pub(super) fn new(writes: Vec<WriteExchange>) -> Self {
+    pub(super) fn new(writes: Vec<WriteExchange>, is_chain: bool) -> Self {
         let replies = writes.iter().map(|write| usize::from(write.tally.open()));
         Self {
             open: writes.len(),
             unanswered: replies.sum(),
             is_late: false,
+            reader_wait: ReaderWait::None,
+            is_chain: is_chain && writes.len() > 1,
             writes,
         }
     }
@@ -269,6 +306,10 @@ impl WriteBatch {
     pub(super) fn record_reply(&mut self, place: u8, reply: WriteReply) {
         let (_, position) = split_place(place);
         self.change(place, |tally| tally.record_reply(position, reply));
+    }
+
+    pub(super) fn names_readers(&self) -> bool {
+        self.reader_wait != ReaderWait::None
     }
 
     /// Whether [`Self::release`] has a proposal to pass on.
@@ -303,6 +344,7 @@ impl WriteBatch {
         let before = count(&write.tally);
         change(&mut write.tally);
         let after = count(&write.tally);
+        self.reader_wait = self.reader_wait.max(ReaderWait::of_write(&write.tally));
         // `open` can also rise: a late reply can replace the failure that a broken link caused, so a write that had
         // failed can become undecided again.
         self.open = self.open + after.0 - before.0;

@@ -22,6 +22,8 @@ pub struct Explanation {
     pub owners: Vec<ExplainedOwner>,
     /// Number of owners that the consistency level requires.
     pub needed: u8,
+    /// For a read of a key with several owners: `local`, or the cause for which it was not.
+    pub read_path: Option<&'static str>,
     pub attempts: u32,
     /// Number of retries that were necessary because an owner had a newer version.
     pub restamps: u32,
@@ -198,6 +200,7 @@ mod tests {
             requests: Vec::new(),
             since: Duration::from_secs(5),
             stages,
+            read_path: None,
         }
     }
 

@@ -6,19 +6,21 @@
 //! Bar-Noy and Dolev, "Sharing memory robustly in message-passing systems", J. ACM 1995.
 //!
 //! - `batch`: several reads that share one exchange. `owner_reads`: groups them by owner.
+//! - `first_round`: which owners a read asks first. `local`: reads that this node answers from its own copy.
 //! - `hedge`: the delay and the limit of hedged reads.
 //! - `large_values`: reads of large values. `single_owner`: reads of keys that only this node owns.
 
 pub(super) mod batch;
+mod first_round;
 mod hedge;
 mod large_values;
+mod local;
 mod owner_reads;
 mod single_owner;
 
 use std::{
-    iter::{once, repeat},
     ops::ControlFlow,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicI8},
     time::Duration,
 };
 
@@ -31,7 +33,7 @@ use crate::{
         RequestOptions,
         context::{CoordinatorContext, RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
-            Exchange, ReadExchange,
+            ReadExchange,
             in_flight::ExchangeHandle,
             pending::{Schedule, WakeReason},
         },
@@ -40,7 +42,7 @@ use crate::{
         quorum::{
             Newest, OwnerSet, QuorumRequirement, QuorumRule, ReadOutcome, ReadTally, WriteOutcome,
         },
-        read::hedge::HedgeBudget,
+        read::{first_round::FirstRound, hedge::HedgeBudget, local::Confirmation},
         request::{
             CommandResult, Consistency, Detail, PROMPT_RECORD, PROMPT_VALUE_BYTES_MAX,
             RequestError, Unavailable, UpdateReply,
@@ -68,6 +70,9 @@ pub(super) struct ReadSummary {
     pub(super) holders: u8,
     /// The full owners among them. May be empty if all answers have that version.
     full_holders: OwnerSet,
+    /// The readers that the answers name.
+    readers: OwnerSet,
+    is_local: bool,
     answered: u8,
     is_degraded: bool,
     /// See [`ReadTally::is_undecided`].
@@ -92,6 +97,8 @@ impl ReadSummary {
                 newest,
                 holders,
                 full_holders: OwnerSet::NONE,
+                readers: tally.named_readers(),
+                is_local: false,
                 answered: holders,
                 is_degraded: false,
                 is_undecided: false,
@@ -114,6 +121,8 @@ impl ReadSummary {
             newest: Newest::Nothing,
             holders,
             full_holders: disputed.map_or(OwnerSet::NONE, |it| tally.full_holders(it)),
+            readers: tally.named_readers(),
+            is_local: tally.is_local(),
             answered,
             is_degraded: tally.is_degraded(),
             is_undecided: tally.is_undecided(),
@@ -161,6 +170,8 @@ pub(super) struct ReadPlan<'a> {
     /// A read-only function, such as a Redis command, that the most preferred owner executes instead of returning a
     /// large value.
     pub(super) function: Option<&'a Arc<dyn Function>>,
+    /// Whether the first attempt asks only this node, whose answer is probably local.
+    pub(super) asks_own_alone: bool,
 }
 
 impl ReadPlan<'_> {
@@ -170,6 +181,7 @@ impl ReadPlan<'_> {
             projection,
             settling: SettlePolicy::Allowed,
             function: None,
+            asks_own_alone: false,
         }
     }
 }
@@ -225,6 +237,8 @@ pub struct ReadCoordinator {
     hedges: HedgeBudget,
     /// Limits the concurrent fetches of large values.
     large_reads: Semaphore,
+    /// Rises with each local answer of another node, and falls with each read that has hoped for one in vain.
+    local_answers: AtomicI8,
 }
 
 impl ReadCoordinator {
@@ -240,6 +254,7 @@ impl ReadCoordinator {
             hedge_after: OptionalDuration::new(tuning.hedge_after),
             hedges: HedgeBudget::new(tuning.hedge_ratio),
             large_reads: Semaphore::new(LARGE_READS_MAX * size_factor),
+            local_answers: AtomicI8::new(0),
         }
     }
 
@@ -300,6 +315,7 @@ impl ReadCoordinator {
                 options.detail == Detail::WithTransactions && !is_near_transaction;
             let attempt = RequestAttempt {
                 function: plan.function,
+                asks_own_alone: plan.asks_own_alone && attempts == 1,
                 excluded,
                 avoids_transactions,
                 ..RequestAttempt::new(&placement, key, options, recorder)
@@ -315,7 +331,7 @@ impl ReadCoordinator {
             };
             let unresolved = match result {
                 QuorumResult::Answered(replies) => {
-                    let answered = replies.answered;
+                    let (answered, is_local) = (replies.answered, replies.is_local);
                     // Boxed because it is rare: it would enlarge the future of every read.
                     let resolving =
                         match self.reply_of(&placement, options, projection, replies, || {
@@ -338,6 +354,7 @@ impl ReadCoordinator {
                     }
                     match resolution {
                         Resolution::Answer(mut done) => {
+                            done.is_local = is_local;
                             done.is_near_transaction = is_near_transaction
                                 || avoids_transactions
                                     && Box::pin(self.finds_transaction(attempt, requirement)).await;
@@ -434,9 +451,10 @@ impl ReadCoordinator {
         if replies.is_undecided && !degraded {
             return Err(replies);
         }
-        let needs_tombstone = replies.needs_tombstone;
+        let (needs_tombstone, is_local) = (replies.needs_tombstone, replies.is_local);
         let Some(version) = newest.version() else {
             return Ok(CommandResult {
+                is_local,
                 degraded,
                 needs_tombstone,
                 mark_millis: replies.mark_millis,
@@ -470,6 +488,7 @@ impl ReadCoordinator {
                     version: Some(version),
                     degraded,
                     updated: Some(Box::new(updated)),
+                    is_local,
                     ..CommandResult::default()
                 });
             }
@@ -479,6 +498,7 @@ impl ReadCoordinator {
         let mut done = CommandResult {
             found,
             hit,
+            is_local,
             version: Some(version),
             degraded,
             needs_tombstone,
@@ -562,6 +582,7 @@ impl ReadCoordinator {
                 } else {
                     OwnerSet::NONE
                 },
+                readers: replies.readers,
                 // A fetch may have outlasted the deadline.
                 options: options.for_transfer(2 * record.payload_bytes()),
                 ..attempt
@@ -702,9 +723,19 @@ impl ReadCoordinator {
         let now = self.context.clock.now();
         let peer_health = |peer| self.context.transport.peer_health(peer, now.monotonic);
         let preference = Preference::new(attempt.placement, self.context.own, peer_health);
-        let handle = self.begin_read(attempt, projection, requirement, &preference, now)?;
+        let (handle, confirmation) =
+            self.begin_read(attempt, projection, requirement, &preference, now)?;
         let result = self.await_quorum(&handle, attempt, requirement, &preference);
         let result = result.await;
+        if let (Some(confirmation), Ok(QuorumResult::Answered(_))) = (confirmation, &result) {
+            let confirmed =
+                handle.read(|read| Some((read.position, confirmation.version_in(&read.tally)?)));
+            if let Some((position, version)) = confirmed.flatten() {
+                self.context
+                    .store
+                    .make_clean(position, version, confirmation.as_of);
+            }
+        }
         attempt.recorder.finish_exchange(handle);
         result
     }
@@ -718,22 +749,34 @@ impl ReadCoordinator {
         requirement: QuorumRequirement,
         preference: &Preference,
         now: Now,
-    ) -> Result<ExchangeHandle<'_>, Unavailable> {
-        let first = preference.first(requirement.required);
-        let mut tally = first_tally(requirement, first, projection);
+    ) -> Result<(ExchangeHandle<'_>, Option<Confirmation>), Unavailable> {
+        let RequestAttempt {
+            placement, options, ..
+        } = attempt;
+        let evidence = (options.wants_local() && !attempt.precedes_write)
+            .then(|| self.begin_evidence(now))
+            .flatten();
+        let confirmation = evidence.and_then(|it| it.confirmation(placement, self.context.own));
+        let round = match attempt.precedes_write {
+            true => FirstRound::before_write(preference, requirement),
+            false => self.first_round(
+                placement,
+                preference,
+                requirement,
+                options,
+                confirmation,
+                attempt.asks_own_alone,
+            ),
+        };
+        let (first, mut tally) = (round.positions(), round.tally(requirement, projection));
         if attempt.precedes_write {
             tally.precede_write();
         }
-        let exchange = Exchange::Read(Box::new(ReadExchange {
-            tally,
-            hedge_due: false,
-            receipts: None,
-            requests: attempt.recorder.begin_exchange(
-                attempt,
-                Purpose::Read,
-                first.iter().copied(),
-            ),
-        }));
+        let requests =
+            attempt
+                .recorder
+                .begin_exchange(attempt, Purpose::Read, first.iter().copied());
+        let exchange = ReadExchange::boxed(tally, attempt.key, placement, requests);
         let hedge_at = self.hedge_after.get().map(|max| {
             let late_after = first.iter().map(|it| preference.late_after(*it));
             now.monotonic + hedge::delay(late_after, max)
@@ -744,10 +787,14 @@ impl ReadCoordinator {
         };
         let handle = self.context.in_flight.begin(exchange, schedule)?;
         attempt.recorder.enter(Stage::Quorum);
-        for (position, projection) in first_requests(first, projection) {
+        for (index, (position, projection)) in round.requests(projection).enumerate() {
+            let attempt = RequestAttempt {
+                accepts_local: round.accepts_local && index == 0,
+                ..attempt
+            };
             self.submit_read(&handle, attempt, position, projection, true, now);
         }
-        Ok(handle)
+        Ok((handle, confirmation))
     }
 
     /// Waits until enough owners have answered. Asks further owners if some fail or are late.
@@ -904,14 +951,10 @@ impl ReadCoordinator {
         // Only the holder is asked. The other owners are marked as asked, so that the tally never returns `QueryMore`
         // for them.
         (0..requirement.owners).for_each(|position| tally.ask(position));
-        let exchange = Exchange::Read(Box::new(ReadExchange {
-            tally,
-            hedge_due: false,
-            receipts: None,
-            requests: attempt
-                .recorder
-                .begin_exchange(attempt, Purpose::Fetch, [holder]),
-        }));
+        let requests = attempt
+            .recorder
+            .begin_exchange(attempt, Purpose::Fetch, [holder]);
+        let exchange = ReadExchange::boxed(tally, attempt.key, placement, requests);
         let deadline = options
             .deadline
             .min(self.context.clock.monotonic() + FETCH_TIMEOUT);
@@ -999,6 +1042,7 @@ impl ReadCoordinator {
                 is_explained: options.detail.is_explained(),
                 is_peek: options.detail.is_peek(),
                 avoids_transactions: attempt.avoids_transactions,
+                accepts_local: attempt.accepts_local,
                 ballot: attempt.ballot.copied(),
                 wants_receipts: attempt.ballot.is_some_and(|it| it.is_ballot()),
                 function,
@@ -1013,32 +1057,6 @@ impl ReadCoordinator {
             handle.not_sent(position);
         }
     }
-}
-
-/// What a read first asks of the most preferred owners: `projection` of the first one, and the version of the others.
-pub(super) fn first_requests(
-    first: &[u8],
-    projection: Projection,
-) -> impl Iterator<Item = (u8, Projection)> {
-    let projections = once(projection).chain(repeat(Projection::Version));
-    first.iter().copied().zip(projections)
-}
-
-/// The tally of a read that has made its [`first_requests`].
-#[inline]
-pub(super) fn first_tally(
-    requirement: QuorumRequirement,
-    first: &[u8],
-    projection: Projection,
-) -> ReadTally {
-    let mut tally = ReadTally::new(requirement);
-    for (position, projection) in first_requests(first, projection) {
-        match projection {
-            Projection::Version => tally.request_version(position),
-            Projection::Record | Projection::RecordUpTo(_) => tally.ask(position),
-        }
-    }
-    tally
 }
 
 /// The result of a read whose deadline has passed. If the client accepts a degraded result and enough owners have

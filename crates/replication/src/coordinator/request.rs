@@ -60,6 +60,8 @@ pub struct RequestOptions {
     pub awaits_outcome: bool,
     /// Whether the response explains how the request was executed.
     pub detail: Detail,
+    /// Whether an owner may answer a read at [`Consistency::Quorum`] from its own copy.
+    pub accepts_local: bool,
 }
 
 impl RequestOptions {
@@ -79,7 +81,20 @@ impl RequestOptions {
             update_grace_millis: 0,
             awaits_outcome: false,
             detail: Detail::ResultOnly,
+            accepts_local: false,
         }
+    }
+
+    /// Whether the read should make this node's copy of its key clean.
+    pub(super) fn wants_local(self) -> bool {
+        self.accepts_local
+            && self.consistency == Consistency::Quorum
+            && self.detail != Detail::BeforeWrite
+    }
+
+    /// Whether one owner's local answer is the result of the read. Reads of several keys need more than that.
+    pub(super) fn may_be_local(self) -> bool {
+        self.wants_local() && self.detail != Detail::WithTransactions
     }
 
     /// These options with the deadline of an update.
@@ -106,6 +121,8 @@ pub enum Detail {
     Inspected,
     /// Like `ResultOnly`, for a read by a backup, a scan or the node itself. It does not count as an access for eviction.
     WithoutAccess,
+    /// Like `ResultOnly`, for a read that only chooses the version of a write. It informs no readers.
+    BeforeWrite,
 }
 
 impl Detail {
@@ -251,6 +268,8 @@ pub struct CommandResult {
     /// For a read with [`Detail::WithTransactions`]: whether all results of its batch were current at one instant. The
     /// coordinator only checks this if one of them [is recent](Self::is_recent).
     pub is_simultaneous: bool,
+    /// For a read: whether one owner has answered it from its own copy.
+    pub is_local: bool,
     /// Set for atomic updates, and if an owner has executed the function of a [`Command::Evaluate`].
     pub updated: Option<Box<UpdateReply>>,
     /// The envelope that was stored instead of the value in `hit`.

@@ -1,17 +1,13 @@
 //! The fast path for keys that only this node owns. Requests on this path need no *exchange* (an entry in the table of
 //! pending operations and replies), because there are no replies to wait for. A request takes the *general path*, with
 //! an exchange, if it needs a retry, is sampled for tracing, or is *explained* (the client has asked for a report of
-//! how it was executed). [Local reads](local_reads) use this path too.
-
-mod local_reads;
+//! how it was executed). Consecutive local reads use this path too.
 
 use std::{
     cell::Cell,
-    sync::{Arc, RwLockReadGuard, Weak},
+    sync::{Arc, RwLockReadGuard},
     time::Duration,
 };
-
-use arc_swap::ArcSwapOption;
 
 use crate::{
     clock::{Monotonic, Now},
@@ -19,9 +15,9 @@ use crate::{
         context::CoordinatorContext,
         read::ReadCoordinator,
         request::{Command, CommandResult, Hit, PROMPT_RECORD, RequestOptions},
-        single_owner::local_reads::{LocalReads, Readable},
     },
     key::Key,
+    local_reads::Readable,
     operation::{OwnUpdate, Projection},
     store::{Applied, Body, Borrowed, Edit, Record, Value},
     telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
@@ -33,9 +29,6 @@ use crate::{
 /// Largest number of attempts to update a key without an exchange. After that, the update takes the general path. An
 /// attempt fails if another thread changes the key at the same time.
 const ATTEMPTS_MAX: usize = 4;
-/// For this long after an update or a transaction, a key is not read locally together with others. In this time, the rest of a
-/// transaction arrives, or its coordinator reports hints.
-const RECENT_UPDATE_MILLIS: u64 = 3000;
 
 /// Executes consecutive requests for keys that only this node owns. While this value exists, it blocks all changes of
 /// owners, so no request has to be retried because of such a change. Do not hold it across an `await`.
@@ -45,8 +38,8 @@ pub struct SingleOwner<'a> {
     options: RequestOptions,
     now: Now,
     owns_all: bool,
-    /// Set if keys with other owners may be read too.
-    local_reads: Option<LocalReads>,
+    /// Set if this only reads clean copies of keys with other owners.
+    pub(super) readable: Option<Arc<Readable>>,
     /// What the metrics have not counted yet.
     hits: Cell<u64>,
     misses: Cell<u64>,
@@ -62,8 +55,9 @@ impl Drop for SingleOwner<'_> {
             ..
         } = self.context;
         let (hits, misses) = (self.hits.get(), self.misses.get());
-        if self.local_reads.is_some() && hits + misses > 0 {
+        if self.readable.is_some() && hits + misses > 0 {
             metrics.local_reads.inc_by(hits + misses);
+            self.context.reader.note_reads(hits + misses);
         }
         for (lookup, count) in [(Lookup::Hit, hits), (Lookup::Miss, misses)] {
             if count > 0 {
@@ -151,16 +145,16 @@ impl SingleOwner<'_> {
         }
         let (context, mut hits) = (self.context, 0);
         let now_millis = context.hybrid.now(self.now.wall_millis).millis();
-        context.store.read_borrowed(keys, now_millis, |found| {
-            if found
-                .version()
-                .is_some_and(|it| self.is_ahead(it) || keys.len() > 1 && self.may_be_partial(it))
-            {
-                return None;
-            }
-            hits += u64::from(found.value().is_some());
-            visit(found)
-        })?;
+        context
+            .store
+            .read_borrowed(keys, now_millis, self.readable.is_some(), |found| {
+                if found.version().is_some_and(|it| self.is_ahead(it)) {
+                    return None;
+                }
+                hits += u64::from(found.value().is_some());
+                visit(found)
+            })?;
+        self.has_permits().then_some(())?;
         self.hits.set(self.hits.get() + hits);
         self.misses
             .set(self.misses.get() + keys.len() as u64 - hits);
@@ -171,7 +165,7 @@ impl SingleOwner<'_> {
     /// Reads the own copy of a key with any kind of value. Returns `None` if the key needs the general path.
     pub fn read_copy(&self, key: &Key) -> Option<Option<Hit>> {
         let (observed, hit) = self.read(key, false)?;
-        if observed.version.is_some_and(|it| self.is_ahead(it)) {
+        if observed.version.is_some_and(|it| self.is_ahead(it)) || !self.has_permits() {
             return None;
         }
         let count = if hit.is_some() {
@@ -183,20 +177,24 @@ impl SingleOwner<'_> {
         Some(hit)
     }
 
-    /// Whether a local read of several keys that finds this version could see a part of a transaction.
+    /// Whether the permits of local reads still run. Ask after the copies were read.
     #[inline]
-    pub(super) fn may_be_partial(&self, version: Version) -> bool {
-        self.local_reads.is_some()
-            && version.is_ballot()
-            && version.stamp.millis() + RECENT_UPDATE_MILLIS > self.now.wall_millis
+    pub(super) fn has_permits(&self) -> bool {
+        (self.readable.as_ref()).is_none_or(|it| it.is_valid_at(self.context.clock.boottime()))
     }
 
     #[inline]
     pub(super) fn may_read(&self, key: &Key) -> bool {
-        self.local_reads
-            .as_ref()
-            .is_some_and(|it| it.permits(self.context, key))
-            || self.owns(key)
+        match &self.readable {
+            Some(readable) => self.context.may_read_locally(readable, key, self.now),
+            None => self.owns(key),
+        }
+    }
+
+    /// Counts a key that a local read of several keys has found.
+    pub(super) fn count_local_read(&self) {
+        self.context.metrics.local_reads.inc();
+        self.context.reader.note_reads(1);
     }
 
     /// Whether a version is too far ahead of this node's clock. The general path reports that.
@@ -287,10 +285,6 @@ impl SingleOwner<'_> {
 pub struct FastPath {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
-    /// The slots that permit local reads.
-    readable: ArcSwapOption<Readable>,
-    /// For the task that publishes `readable`.
-    weak_self: Weak<Self>,
 }
 
 impl FastPath {
@@ -298,11 +292,9 @@ impl FastPath {
         context: &Arc<CoordinatorContext>,
         reads: &Arc<ReadCoordinator>,
     ) -> Arc<Self> {
-        Arc::new_cyclic(|weak_self| Self {
+        Arc::new(Self {
             context: Arc::clone(context),
             reads: Arc::clone(reads),
-            readable: ArcSwapOption::empty(),
-            weak_self: weak_self.clone(),
         })
     }
 
@@ -322,7 +314,7 @@ impl FastPath {
             options,
             now,
             owns_all: slots.is_single_owner_of_all() && self.context.fences.len() == 0,
-            local_reads: None,
+            readable: None,
             hits: Cell::new(0),
             misses: Cell::new(0),
             writes: Cell::new(0),
@@ -330,26 +322,33 @@ impl FastPath {
         })
     }
 
-    /// Like [`Self::single_owner`], but the result also reads the own copies of keys that have other owners. These may lack
-    /// writes that other nodes have acknowledged. Returns `None` if `first` needs a quorum read.
+    /// Whether this node may have permits for local reads.
+    #[inline]
+    pub fn may_read_locally(&self) -> bool {
+        self.context.reader.is_reading()
+    }
+
+    /// Like [`Self::single_owner`], but the result only reads, and answers from the clean copies of keys that have other owners.
+    /// Returns `None` if this node has too few permits for `first`.
     pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {
-        if !self.context.map.backlog.is_kept() {
-            self.begin_local_reads();
-        }
-        let (changes_blocked, now) = (
-            self.context.map.snapshot.block_changes(),
-            self.context.clock.now(),
+        let context = &*self.context;
+        let readable = Arc::clone(
+            context
+                .reader
+                .readable()
+                .as_ref()
+                .filter(|it| it.has(first))?,
         );
-        let local_reads = self
-            .local_reads(now.monotonic)
-            .filter(|it| it.permits(&self.context, first))?;
-        (now.monotonic < options.deadline).then(|| SingleOwner {
-            context: &self.context,
+        let (changes_blocked, now) = (context.map.snapshot.block_changes(), context.clock.now());
+        let is_usable = now.monotonic < options.deadline
+            && context.map.snapshot.is_published(&readable.snapshot);
+        is_usable.then(|| SingleOwner {
+            context,
             reads: &self.reads,
             options,
             now,
             owns_all: false,
-            local_reads: Some(local_reads),
+            readable: Some(readable),
             hits: Cell::new(0),
             misses: Cell::new(0),
             writes: Cell::new(0),

@@ -99,6 +99,7 @@ impl TestCluster {
             Arc::clone(&hints),
             Arc::clone(&own.map.snapshot),
             Arc::clone(&own.clock),
+            Arc::clone(&own.hybrid),
             Arc::clone(&own.metrics),
         ));
         let completions = Arc::clone(&in_flight) as Arc<dyn Completions>;

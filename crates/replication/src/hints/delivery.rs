@@ -129,9 +129,7 @@ impl HintDelivery {
 
     /// Runs one step, and the pause after it.
     async fn run_once(&mut self) {
-        let targets = self.hints.targets_or_marked();
         let (step, clock) = (self.step().await, &self.context.clock);
-        self.hints.note_lagging(targets);
         match step {
             Step::Busy => clock.sleep(BATCH_PAUSE).await,
             Step::Until(due) => {

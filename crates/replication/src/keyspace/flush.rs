@@ -116,15 +116,14 @@ impl Keyspace {
                 }
             })?;
             if coverage.promised <= Some(version) {
-                if !coverage
-                    .answered
-                    .iter()
-                    .any(|it| it.node_id == self.context.own)
-                {
-                    self.context.map.backlog.begin_epoch();
-                }
+                let snapshot = self.context.map.snapshot.load();
+                let configurations = snapshot.slots().filter_map(|it| snapshot.configuration(it));
+                let is_stable = self.revoke_absent(configurations, &coverage.answered).await;
                 self.schedule_repair(coverage.answered);
-                return Ok(());
+                return is_stable.then_some(()).ok_or(RequestError::Unknown {
+                    stored: 0,
+                    needed: 1,
+                });
             }
             if self.context.clock.monotonic() >= deadline {
                 let (stored, needed) = (0, 1);

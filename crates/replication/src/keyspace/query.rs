@@ -1,7 +1,11 @@
 //! Queries owners about many slots at once. A *tally* counts their answers for each slot. The *nearest* owner is the
 //! one that this node prefers: itself if it is an owner, and otherwise a reachable peer (see `distance`).
 
-use std::{collections::BTreeMap, pin::pin, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::pin,
+    time::Duration,
+};
 
 use futures_util::{FutureExt as _, StreamExt as _, stream::FuturesUnordered};
 use shard_cache_membership::identity::NodeId;
@@ -14,7 +18,7 @@ use crate::{
     clock::{BoxFuture, Monotonic},
     coordinator::Unavailable,
     key::Slot,
-    ring::RingMember,
+    ring::{RingMember, slot::Configuration},
     survey::{Survey, SurveyKind},
     transport::LinkState,
     version::Stamp,
@@ -158,6 +162,31 @@ impl Keyspace {
                     tracing::debug!(owner = %owner.node_id, %error, "an owner did not answer");
                 }
             }
+        }
+    }
+
+    /// Waits until the owners in these configurations that have not answered a query no longer read locally. They could contradict
+    /// its result. Returns `false` if that is uncertain.
+    pub(super) fn revoke_absent<'a>(
+        &self,
+        configurations: impl Iterator<Item = &'a Configuration>,
+        answered: &BTreeSet<RingMember>,
+    ) -> impl Future<Output = bool> {
+        let owners = configurations.flat_map(Configuration::owners);
+        let absent = BTreeSet::from_iter(
+            owners
+                .filter(|it| !answered.contains(it))
+                .map(|it| it.node_id),
+        );
+        let (absent, answered) = (
+            Vec::from_iter(absent),
+            Vec::from_iter(answered.iter().map(|it| it.node_id)),
+        );
+        async move {
+            self.coordinator
+                .permits
+                .revoke_absent(&absent, &answered)
+                .await
         }
     }
 

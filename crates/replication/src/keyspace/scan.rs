@@ -153,7 +153,10 @@ impl Keyspace {
             self.query(&mut tally, Recipients::All, &subject, deadline)
                 .await;
             let listed = self.merge_keys(&tally, wanted, end.map(Store::cursor_of));
-            if listed.next_cursor.is_none_or(|next| next > wanted.cursor) {
+            let configurations = tally.slots.iter().map(|it| &it.configuration);
+            if listed.next_cursor.is_none_or(|next| next > wanted.cursor)
+                && self.revoke_absent(configurations, &tally.answered).await
+            {
                 return self.confirm(listed, wanted.cursor, deadline).await;
             }
             let incomplete = tally.first_incomplete();

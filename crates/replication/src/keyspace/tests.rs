@@ -67,6 +67,7 @@ impl TestCluster {
             hints_of(&context, SLOTS),
             Arc::clone(&context.map.snapshot),
             Arc::clone(&context.clock),
+            Arc::clone(&context.hybrid),
             Arc::clone(&context.metrics),
         ));
         let completions = Arc::clone(&in_flight) as Arc<dyn Completions>;
@@ -91,6 +92,7 @@ impl TestCluster {
             update_grace_millis: 0,
             awaits_outcome: false,
             detail: Detail::ResultOnly,
+            accepts_local: false,
         };
         let request = Request {
             key,
@@ -202,7 +204,7 @@ async fn a_scan_finds_the_keys_of_a_chain_that_only_one_peer_has_stored() {
     let mut pending = chains.begin(Monotonic::ZERO);
     for (name, peer) in [("a", PEER), ("b", OTHER)] {
         let record = record(Duration::ZERO);
-        assert!(pending.add(&key(name), record.version));
+        assert!(pending.add(&key(name), record.version, &key("b")));
         world.peers.store(peer).merge(&key(name), record, 0);
     }
     let listed = names(world.scan(Database::DEFAULT, "", 10).await);

@@ -3,6 +3,9 @@
 //! All nodes report every change under these prefixes, so each owner reports the same write. A listener is told when a
 //! write quorum has reported it. Told earlier, the client could read the old value again and keep it. A change that too
 //! few owners report, such as an eviction on one of them, is passed on at the next tick.
+//!
+//! With local reads, an owner that has not reported a write may still return the old value. The listener is then told when all
+//! owners have reported it. Otherwise it is told at the next tick, and again after a quorum read has made the write stable.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,6 +34,8 @@ struct Reports {
     newest: Revision,
     /// The owners that have reported `newest`.
     owners: SmallVec<NodeId, 3>,
+    /// The number of owners, if one of the reports says that some of them are readers. Otherwise 0.
+    readers: usize,
 }
 
 pub(super) struct WatchedPrefixes {
@@ -38,6 +43,8 @@ pub(super) struct WatchedPrefixes {
     recent: LruCache<Bytes, Reports, FixedState>,
     /// The keys in `recent` whose listeners were not told of the latest report.
     due: BTreeSet<Bytes>,
+    /// The changes of which listeners were told, although a reader may not know them.
+    unstable: BTreeMap<Bytes, Revision>,
     /// Whether the next tick tells all listeners that any key may have changed.
     pub(super) is_flush_due: bool,
 }
@@ -48,6 +55,7 @@ impl Default for WatchedPrefixes {
             listeners: BTreeMap::new(),
             recent: LruCache::unbounded_with_hasher(FixedState::default()),
             due: BTreeSet::new(),
+            unstable: BTreeMap::new(),
             is_flush_due: false,
         }
     }
@@ -109,24 +117,32 @@ impl WatchedPrefixes {
     }
 
     /// Handles the report that a key has reached a revision on a node. `owner` is that node if it owns the key.
-    /// `write_quorum` owners must report a revision to settle it. With 0, this report settles it.
+    /// `write_quorum` owners must report a revision to settle it. With 0, this report settles it. `readers` is as in [`Reports`].
     pub(super) fn report(
         &mut self,
         key: &[u8],
         revision: Revision,
         owner: Option<NodeId>,
         write_quorum: usize,
+        readers: usize,
     ) {
         let (key, mut reports) = self.recent.pop_entry(key).unwrap_or_else(|| {
             let reports = Reports {
                 settled: None,
                 newest: revision,
                 owners: SmallVec::new(),
+                readers: 0,
             };
             (Bytes::copy_from_slice(key), reports)
         });
         if Some(revision) > reports.settled {
-            self.count(&key, &mut reports, revision, owner, write_quorum);
+            reports.readers = reports.readers.max(readers);
+            let needed = if write_quorum == 0 {
+                0
+            } else {
+                write_quorum.max(reports.readers)
+            };
+            self.count(&key, &mut reports, revision, owner, needed);
         } else if revision.has_ended && Some(revision) == reports.settled {
             // A client may have read the value again from an owner that still had it.
             self.due.insert(key.clone());
@@ -136,7 +152,7 @@ impl WatchedPrefixes {
             && let Some((key, oldest)) = self.recent.pop_lru()
             && self.due.remove(&key)
         {
-            self.tell(&key, oldest.newest);
+            self.tell_unsettled(key, oldest.newest, oldest.readers);
         }
     }
 
@@ -162,7 +178,7 @@ impl WatchedPrefixes {
             .owners
             .extend(owner.filter(|it| !reports.owners.contains(it)));
         if reports.owners.len() >= write_quorum {
-            reports.settled = Some(revision);
+            (reports.settled, reports.readers) = (Some(revision), 0);
             self.due.remove(key);
             self.tell(key, revision);
         } else {
@@ -174,7 +190,7 @@ impl WatchedPrefixes {
     pub(super) fn tick(&mut self) {
         for key in std::mem::take(&mut self.due) {
             if let Some(reports) = self.recent.peek(&key) {
-                self.tell(&key, reports.newest);
+                self.tell_unsettled(key, reports.newest, reports.readers);
             }
         }
         if std::mem::take(&mut self.is_flush_due) {
@@ -183,7 +199,28 @@ impl WatchedPrefixes {
         }
     }
 
-    fn tell(&self, key: &Bytes, revision: Revision) {
+    fn tell_unsettled(&mut self, key: Bytes, revision: Revision, readers: usize) {
+        self.tell(&key, revision);
+        if readers > 0 && !revision.has_ended {
+            self.unstable.insert(key, revision);
+        }
+        if self.unstable.len() > RECENT_KEYS_MAX {
+            self.unstable.clear();
+            self.is_flush_due = true;
+        }
+    }
+
+    pub(super) fn has_unstable(&self) -> bool {
+        !self.unstable.is_empty()
+    }
+
+    pub(super) fn take_unstable(&mut self, count: usize) -> Vec<(Bytes, Revision)> {
+        std::iter::from_fn(|| self.unstable.pop_first())
+            .take(count)
+            .collect()
+    }
+
+    pub(super) fn tell(&self, key: &Bytes, revision: Revision) {
         let change = Change::of(key.clone(), revision);
         self.listeners_of(key).for_each(|it| it.changed(&change));
     }
@@ -206,7 +243,7 @@ mod tests {
         let told = reports.iter().map(|&(version, owner)| {
             match version {
                 0 => prefixes.tick(),
-                _ => prefixes.report(&KEY, written(version), Some(NodeId(owner)), 2),
+                _ => prefixes.report(&KEY, written(version), Some(NodeId(owner)), 2, 0),
             }
             let versions = log.take().into_iter().map(|change| match change {
                 Change::Key(_, Some(version)) => version.stamp.raw(),
@@ -235,6 +272,27 @@ mod tests {
     }
 
     #[test]
+    fn beside_readers_a_write_needs_all_owners_or_a_quorum_read() {
+        let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
+        prefixes
+            .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
+            .unwrap();
+        let told = [(5, 1), (5, 2), (5, 3), (6, 1), (6, 2)].map(|(version, owner)| {
+            prefixes.report(
+                &KEY,
+                written(version),
+                Some(NodeId(owner)),
+                2,
+                if owner == 1 { 3 } else { 0 },
+            );
+            log.take().len()
+        });
+        assert_eq!(told, [0, 0, 1, 0, 0]);
+        prefixes.tick();
+        assert_eq!(prefixes.take_unstable(2), [(KEY, written(6))]);
+    }
+
+    #[test]
     fn the_number_of_prefixes_is_limited() {
         let many: Vec<Bytes> = (0..=crate::subscription::PREFIXES_MAX)
             .map(|it| it.to_string().into())
@@ -253,7 +311,7 @@ mod tests {
             .unwrap();
         let ended = Revision::ended(written(5).version);
         for owner in 0..3 {
-            prefixes.report(&KEY, ended, Some(NodeId(owner)), 2);
+            prefixes.report(&KEY, ended, Some(NodeId(owner)), 2, 0);
             prefixes.tick();
             assert_eq!(log.take(), [Change::Key(KEY, None)], "owner {owner}");
         }

@@ -145,6 +145,7 @@ impl ChangeSink for Reporter {
             let notice = Kind::Changed(Changed {
                 key: Bytes::copy_from_slice(key),
                 revision: Some(encode_revision(revision)),
+                has_readers: notifications.context.replica.grantor().has_readers(),
             });
             notifications.report(&notice, &nodes);
         }

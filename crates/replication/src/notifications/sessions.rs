@@ -527,6 +527,7 @@ impl Notifications {
                     sender,
                     &it.key,
                     decode_revision(it.revision.unwrap_or_default()),
+                    it.has_readers,
                 );
             }
             Kind::Flushed(it) => {

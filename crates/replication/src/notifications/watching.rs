@@ -166,7 +166,7 @@ impl Notifications {
         let (state, revision) = (&mut *self.state(), Revision::written(version));
         state.keys.report(key.bytes(), revision);
         if state.prefixes.matches(key.bytes()) {
-            state.prefixes.report(key.bytes(), revision, None, 0);
+            state.prefixes.report(key.bytes(), revision, None, 0, 0);
         }
         self.remove_ended(state);
     }
@@ -178,6 +178,7 @@ impl Notifications {
         sender: NodeId,
         key: &Bytes,
         revision: Revision,
+        has_readers: bool,
     ) {
         state.keys.report(key, revision);
         if state.prefixes.matches(key) {
@@ -185,7 +186,10 @@ impl Notifications {
             let owners = placed.as_ref().map_or(&[][..], |(_, it)| it.owners());
             let owner = owners.iter().map(|it| it.node_id).find(|it| *it == sender);
             let write_quorum = self.settings.quorums.write(owners.len());
-            state.prefixes.report(key, revision, owner, write_quorum);
+            let readers = if has_readers { owners.len() } else { 0 };
+            state
+                .prefixes
+                .report(key, revision, owner, write_quorum, readers);
         }
     }
 
@@ -232,6 +236,25 @@ impl Notifications {
                 .for_each(|peer| peer.has_watches = false);
         }
         state.prefixes.tick();
+        if state.prefixes.has_unstable() {
+            self.has_unstable.notify_one();
+        }
         self.remove_ended(state);
+    }
+
+    /// Waits for changes under prefixes that a reader may not know, and removes up to `count` of them. The caller reads each key
+    /// from a quorum, which informs the readers, and then calls [`Self::report_stable`].
+    pub async fn unstable_changes(&self, count: usize) -> Vec<(Bytes, Revision)> {
+        loop {
+            let changes = self.state().prefixes.take_unstable(count);
+            if !changes.is_empty() {
+                return changes;
+            }
+            self.has_unstable.notified().await;
+        }
+    }
+
+    pub fn report_stable(&self, key: &Bytes, revision: Revision) {
+        self.state().prefixes.tell(key, revision);
     }
 }

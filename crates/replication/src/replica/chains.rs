@@ -3,11 +3,15 @@
 //!
 //! - A peer stores a chained proposal only if it has stored the previous one.
 //! - The proposer stores its own copies last. Until then, their keys are *pending*, and it does not answer for them.
+//! - If an owner reads locally, all owners [hold](held) the keys that have a predecessor, until the chain has ended.
+
+mod held;
 
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::SeqCst};
 
 use smallvec::SmallVec;
 
+pub use self::held::chain_id;
 use crate::{
     clock::Monotonic,
     key::Key,
@@ -39,10 +43,7 @@ const FINGERPRINT: u64 = !(PENDING | STRICT);
 /// The answer to a chained proposal whose predecessor this node has not stored. It says nothing about the key.
 const BROKEN_CHAIN: OperationReply = OperationReply::Write(WriteReply::Promised {
     version: Version::new(Stamp::from_raw(0), 0),
-    vote: Vote {
-        is_full: true,
-        carry: None,
-    },
+    vote: Vote::FULL,
 });
 
 #[derive(Default)]
@@ -58,11 +59,12 @@ struct Entry {
 
 /// What a node knows of its own chains, and of those of its peers.
 pub struct Chains {
-    /// Number of this node's chains that have pending keys.
+    /// Number of chains that have pending keys.
     open: AtomicUsize,
     entries: Box<[Entry]>,
     /// The [`tail_of`] the last proposal that this node has stored from a batch.
     tails: Box<[AtomicU64]>,
+    held: held::HeldChains,
 }
 
 impl Default for Chains {
@@ -71,6 +73,7 @@ impl Default for Chains {
             open: AtomicUsize::new(0),
             entries: (0..ENTRIES).map(|_| Entry::default()).collect(),
             tails: (0..TAILS).map(|_| AtomicU64::new(0)).collect(),
+            held: held::HeldChains::default(),
         }
     }
 }
@@ -99,6 +102,32 @@ impl Chains {
         }
     }
 
+    /// Adds a pending write to the entry of a key, and returns its index. `None` if the entry has too many.
+    #[inline]
+    fn add_pending(&self, key: &Key, unit: u64) -> Option<u16> {
+        let (index, fingerprint) = (key.hash() as usize % ENTRIES, key.hash() & FINGERPRINT);
+        let added = |state: u64| match state & PENDING {
+            0 => Some(fingerprint + unit),
+            PENDING => None,
+            _ if state & FINGERPRINT == fingerprint => Some(state + unit),
+            _ => Some((state | FINGERPRINT) + unit),
+        };
+        self.entries[index]
+            .state
+            .try_update(SeqCst, SeqCst, added)
+            .ok()?;
+        Some(index as u16)
+    }
+
+    /// Whether this node has recently refused a request for a key, so that the key must not become pending.
+    #[inline]
+    fn yields(&self, key: &Key, now_millis: u64) -> bool {
+        now_millis
+            < self.entries[key.hash() as usize % ENTRIES]
+                .yields_until
+                .load(SeqCst)
+    }
+
     /// The entry of a pending key, and whether one of its writes is strict.
     #[inline]
     fn find(&self, key: &Key) -> Option<(&Entry, bool)> {
@@ -119,7 +148,7 @@ impl Chains {
 
     /// Whether this node must not answer a read of a key.
     #[inline]
-    pub(super) fn hides(&self, key: &Key, now: Monotonic) -> bool {
+    pub fn hides(&self, key: &Key, now: Monotonic) -> bool {
         self.find(key).is_some_and(|(entry, is_strict)| {
             is_strict || millis(now) < entry.repeats_until.load(SeqCst)
         })
@@ -196,28 +225,30 @@ pub struct PendingKeys<'a> {
 }
 
 impl PendingKeys<'_> {
-    /// Makes the key of a write pending, which its successor needs before it is sent. Returns `false` if the chain must end
+    /// Makes the key of a write pending, which its successor `next` needs before it is sent. Returns `false` if the chain must end
     /// with this write.
     #[inline]
-    pub fn add(&mut self, key: &Key, version: Version) -> bool {
-        let (index, fingerprint) = (key.hash() as usize % ENTRIES, key.hash() & FINGERPRINT);
-        let entry = &self.chains.entries[index];
-        let added = |state: u64| match state & PENDING {
-            0 => Some(fingerprint + self.unit),
-            PENDING => None,
-            _ if state & FINGERPRINT == fingerprint => Some(state + self.unit),
-            _ => Some((state | FINGERPRINT) + self.unit),
-        };
-        if self.began_millis < entry.yields_until.load(SeqCst)
-            || entry.state.try_update(SeqCst, SeqCst, added).is_err()
+    pub fn add(&mut self, key: &Key, version: Version, next: &Key) -> bool {
+        let Self {
+            chains,
+            began_millis,
+            ..
+        } = *self;
+        if chains.yields(key, began_millis)
+            || chains.may_be_held(began_millis) && chains.yields(next, began_millis)
         {
             return false;
         }
-        entry.stamp.fetch_max(version.stamp.raw(), SeqCst);
+        let Some(index) = chains.add_pending(key, self.unit) else {
+            return false;
+        };
+        chains.entries[usize::from(index)]
+            .stamp
+            .fetch_max(version.stamp.raw(), SeqCst);
         if self.entries.is_empty() {
             self.chains.open.fetch_add(1, SeqCst);
         }
-        self.entries.push(index as u16);
+        self.entries.push(index);
         true
     }
 
@@ -282,10 +313,7 @@ mod tests {
         let admits = |index| (chains.refusal(&proposal(index, Origin::Chained), now)).is_none();
         let stored = OperationReply::Write(WriteReply::Stored {
             replaced: false,
-            vote: Vote {
-                is_full: true,
-                carry: None,
-            },
+            vote: Vote::FULL,
         });
         assert!(!admits(1));
         chains.note(&proposal(0, Origin::Proposal), &stored);
@@ -300,7 +328,10 @@ mod tests {
         let (chains, now) = (Chains::default(), Monotonic::from_millis(1));
         let [key, other] = ["a", "b"].map(|it| Key::new(Bytes::from(it)));
         let (mut first, mut second) = (chains.begin(now), chains.begin(now));
-        assert!(first.add(&key, Version::default()) && second.add(&key, Version::default()));
+        assert!(
+            first.add(&key, Version::default(), &other)
+                && second.add(&key, Version::default(), &other)
+        );
         drop(first);
         assert!(chains.is_pending(&key) && !chains.hides(&other, now));
         second.allow_rounds(now);

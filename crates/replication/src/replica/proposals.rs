@@ -15,16 +15,11 @@ use crate::{
     version::Version,
 };
 
-const FULL: Vote = Vote {
-    is_full: true,
-    carry: None,
-};
-
 /// The answer of an owner that has stored nothing, because its copy does not confirm a base.
 const fn refused(version: Version) -> OperationReply {
     OperationReply::Write(WriteReply::Promised {
         version,
-        vote: FULL,
+        vote: Vote::FULL,
     })
 }
 
@@ -176,7 +171,7 @@ impl Replica {
         }
         OperationReply::Write(WriteReply::Stored {
             replaced: false,
-            vote: FULL,
+            vote: Vote::FULL,
         })
     }
 

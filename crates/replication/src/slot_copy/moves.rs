@@ -6,13 +6,26 @@
 
 use std::time::Duration;
 
+use futures_util::future::join;
+
 use super::polling::{STEP_PAUSE, SlotPoller};
 
 /// The time between two batches on a node with at least one core.
 const BATCH_INTERVAL: Duration = Duration::from_millis(30);
 
 /// Runs for the lifetime of the node. A change of the ring moves its first batch itself.
-pub(super) async fn move_in_batches(SlotPoller { context, slots }: SlotPoller) {
+pub(super) async fn move_in_batches(poller: SlotPoller) {
+    join(follow_schedule(&poller), resume_after_permits(&poller)).await;
+}
+
+async fn resume_after_permits(SlotPoller { context, slots }: &SlotPoller) {
+    loop {
+        context.replica.grantor().has_no_readers.notified().await;
+        slots.resume_moves();
+    }
+}
+
+async fn follow_schedule(SlotPoller { context, slots }: &SlotPoller) {
     loop {
         slots.has_move_batches.notified().await;
         let mut due = context.clock.monotonic();

@@ -25,10 +25,12 @@ use tokio::sync::Notify;
 #[cfg(feature = "planted-bugs")]
 use crate::planted;
 use crate::{
+    clock::Clock,
     cluster_map::ClusterMap,
     context::NodeContext,
     hints::PendingHints,
     key::Slot,
+    local_reads::Grantor,
     removal::{Removed, remove},
     ring::{
         Ring, RingMember,
@@ -62,6 +64,8 @@ pub struct Slots {
     map: ClusterMap,
     store: Arc<Store>,
     wal: Wal,
+    grantor: Arc<Grantor>,
+    clock: Arc<dyn Clock>,
     hints: Arc<PendingHints>,
     metrics: Arc<Metrics>,
     /// Notified after changes of slots, because this node may have to ask its peers about them.
@@ -75,7 +79,7 @@ pub struct Slots {
     losses_accepted_until: AtomicU64,
     /// Number of slots that have lost their data and wait for an operator to accept the loss.
     losses_waiting: AtomicUsize,
-    /// Set if slots have not moved, because the disk fails.
+    /// Set if slots have not moved, because the disk fails or permits still run.
     has_blocked_moves: AtomicBool,
 }
 
@@ -100,6 +104,8 @@ impl Slots {
             map: context.map.clone(),
             store: Arc::clone(&context.store),
             wal: context.wal.clone(),
+            grantor: Arc::clone(context.replica.grantor()),
+            clock: Arc::clone(&context.clock),
             hints,
             metrics: Arc::clone(&context.metrics),
             has_news: Notify::new(),
@@ -131,7 +137,7 @@ impl Slots {
         self.change(|table| table.postpone_moves(is_postponing));
     }
 
-    /// Moves the slots that have waited for the disk, if it works again.
+    /// Moves the slots that have waited for the disk or for permits to expire, if they may move now.
     pub(super) fn resume_moves(&self) {
         if !self.wal.is_blocked() && self.has_blocked_moves.swap(false, Ordering::Relaxed) {
             self.change(|_| ());
@@ -338,16 +344,18 @@ impl Slots {
 
     /// Applies the effects of a change: moves slots, deletes data, and publishes a snapshot.
     fn apply_changes(&self, table: &mut SlotTable) {
+        let mut has_moved = false;
         loop {
             // A restart would undo a move that the log lacks (rule 1).
             if self.wal.is_blocked() {
                 self.has_blocked_moves.store(true, Ordering::Relaxed);
                 break;
             }
-            let moves = table.moves();
+            let moves = table.moves_if(|| has_moved || self.begin_move());
             if moves.is_empty() {
                 break;
             }
+            has_moved = true;
             let carrying = table.carrying(&moves);
             if !carrying.is_empty() {
                 self.close(table, &carrying);
@@ -379,6 +387,18 @@ impl Slots {
             });
         }
         self.publish(table, &SlotSet::new());
+        if has_moved {
+            self.grantor.end_move(self.clock.monotonic());
+        }
+    }
+
+    /// Whether this node may leave configurations. A reader that stays in one relies on this node's permit until it expires.
+    fn begin_move(&self) -> bool {
+        // The last permit can expire right after the check.
+        self.has_blocked_moves.store(true, Ordering::SeqCst);
+        let may_move = self.grantor.begin_move(self.clock.monotonic());
+        self.has_blocked_moves.store(!may_move, Ordering::SeqCst);
+        may_move
     }
 
     /// Closes slots. When the call returns, all operations that this node has begun on them have completed. The node

@@ -10,6 +10,11 @@ use std::{
 
 use tokio::sync::Notify;
 
+use crate::{
+    operation::{Kind, Operation},
+    permits::PermitMessage,
+};
+
 /// The period with two peers. Each further peer adds this much.
 const PERIOD_STEP: Duration = Duration::from_millis(1);
 /// A write waits for its deferred copy if another owner fails, so the period limits its latency.
@@ -56,6 +61,21 @@ impl Deferral {
             false => Urgency::Deferrable {
                 period: self.period(),
             },
+        }
+    }
+
+    /// Like [`Self::urgency`]. Nothing waits for a report of stable records, so it waits for a batch even on a quiet link.
+    #[inline]
+    pub(super) fn urgency_of(&self, operation: &Operation, is_awaited: bool) -> Urgency {
+        match &operation.kind {
+            Kind::Permit(message)
+                if matches!(**message, PermitMessage::Stable { chain: None, .. }) =>
+            {
+                Urgency::Deferrable {
+                    period: Duration::MAX,
+                }
+            }
+            _ => self.urgency(is_awaited),
         }
     }
 

@@ -18,6 +18,7 @@ impl Label {
             Kind::Read { .. } | Kind::Reads { .. } | Kind::NoteQuery(_) => ReplicaOp::Read,
             Kind::Write { .. } | Kind::Transaction(_) => ReplicaOp::Write,
             Kind::Updates(_) | Kind::UpdateResults(_) | Kind::Sequence(_) => ReplicaOp::Updates,
+            Kind::Permit(_) => ReplicaOp::Permit,
         };
         let requests = operation.kind.requests() as u8;
         Self { op, requests }
@@ -46,6 +47,7 @@ impl Label {
             OperationReply::Write(WriteReply::Stored { .. })
             | OperationReply::Promised(..)
             | OperationReply::Accepted
+            | OperationReply::Permit(_)
             | OperationReply::UpdateResults(_) => ReplicaOutcome::Ok,
             OperationReply::Write(WriteReply::Newer { .. } | WriteReply::Promised { .. }) => {
                 ReplicaOutcome::Newer

@@ -40,9 +40,7 @@ use crate::{
         lock,
     },
     telemetry::PeerRequests,
-    transport::{
-        Contact, LinkState, NotSent, PeerHealth, deferral::Urgency, label::Label, wire::Malformed,
-    },
+    transport::{LinkState, NotSent, PeerHealth, deferral::Urgency, label::Label, wire::Malformed},
 };
 
 /// Maximum size of a batch without the operations that pass others, in bytes. A larger operation is sent as a batch of its own.
@@ -138,7 +136,6 @@ struct State {
     last_reply: Option<Monotonic>,
     /// When `Link::record_replies` last returned a round-trip time for comparing clocks.
     last_sample: Option<Monotonic>,
-    contact: Contact,
     probe: Probe,
 }
 
@@ -526,8 +523,7 @@ impl Link {
         let sample = match quickest {
             Some(quickest) => {
                 state.recent_min.measure(quickest, now);
-                (state.last_reply, state.contact.asked_at) =
-                    (Some(now), Some(now.saturating_sub(quickest)));
+                state.last_reply = Some(now);
                 state.is_sample_due(now).then_some(quickest)
             }
             None if broken.is_none() => state.probed(now),
@@ -610,14 +606,9 @@ impl Link {
         (state.recent_min.get(), state.published)
     }
 
-    /// Notes the peer's round-trip time, and whether it has a backlog of hints for this node.
-    pub(super) fn note_published(&self, round_trip: Option<Duration>, has_hints: bool) {
-        let mut state = lock(&self.state);
-        (state.published, state.contact.has_hints) = (round_trip, has_hints);
-    }
-
-    pub(super) fn contact(&self) -> Contact {
-        lock(&self.state).contact
+    /// Notes the round-trip time that the peer has published.
+    pub(super) fn note_published(&self, round_trip: Option<Duration>) {
+        lock(&self.state).published = round_trip;
     }
 
     pub(super) fn reach(&self) -> LinkState {
@@ -642,6 +633,7 @@ impl Link {
             late_after: state.hedge_delay.after(),
             has_batch: state.is_flushing,
             is_in_own_zone: self.is_in_own_zone.load(Ordering::Relaxed),
+            is_reader: false,
         }
     }
 }
@@ -751,7 +743,7 @@ impl State {
         };
         (self.probe, self.stalled) = (Probe::None, false);
         self.recent_min.measure(now.saturating_sub(at), now);
-        (self.last_reply, self.contact.asked_at) = (Some(now), Some(at));
+        self.last_reply = Some(now);
         Some(now.saturating_sub(at))
     }
 

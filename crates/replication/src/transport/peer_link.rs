@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::{
     clock::{Clock, Monotonic},
+    local_reads::Grantor,
     operation::{Kind, Substitute},
     staging::Staging,
     telemetry::{Direction, Metrics},
@@ -53,7 +54,8 @@ pub(super) struct PeerLink {
     pub(super) has_ended: AtomicBool,
     /// True until an attempt to connect fails. Becomes true again when an established connection breaks.
     pub(super) is_connecting: AtomicBool,
-    /// The fields `log_failed` and `evicts_at_entries` of the peer's latest answer.
+    /// The fields `is_reader`, `log_failed` and `evicts_at_entries` of the peer's latest answer.
+    pub(super) is_reader: AtomicBool,
     pub(super) has_failed_log: AtomicBool,
     pub(super) evicts_at_entries: AtomicU64,
     /// Requests a new connection that replaces the current one.
@@ -73,6 +75,7 @@ pub struct Outgoing {
     pub(super) metrics: Arc<Metrics>,
     pub(super) wal: Wal,
     pub(super) staging: Arc<Staging>,
+    pub(super) grantor: Arc<Grantor>,
     pub(super) own: NodeId,
     /// This node's boot id.
     pub(super) sender: u64,
@@ -85,6 +88,7 @@ pub struct Outgoing {
 pub(super) struct NextBatch {
     head: peer::Batch,
     queued: Logged<VecDeque<Queued>>,
+    has_readers: bool,
     confirmed: Option<Version>,
     now: Monotonic,
 }
@@ -96,7 +100,7 @@ impl NextBatch {
         for queued in self.queued.into_inner() {
             wire::put_operation(queued.operation, self.now, out);
         }
-        wire::put_accepts_trees(out);
+        wire::put_flags(self.has_readers, out);
         if let Some(confirmed) = self.confirmed {
             wire::put_confirmation(confirmed, out);
         }
@@ -166,6 +170,7 @@ impl Outgoing {
                         ..peer::Batch::default()
                     },
                     queued,
+                    has_readers: self.grantor.has_readers(),
                     confirmed: self.flow.confirmations.take_new(&self.confirmed_millis),
                     now: now.monotonic,
                 }))

@@ -47,9 +47,9 @@ use crate::{
         BreakerState, Direction, LogLimiter, Metrics, PeerRequests, ReplicaOp, ReplicaOutcome,
     },
     transport::{
-        CallError, Completions, Contact, HintBatch, LinkState, NotSent, Page, PageRequest,
-        PeerHealth, PeerTransport, PushPull, SlotComparison,
-        deferral::Deferral,
+        CallError, Completions, HintBatch, LinkState, NotSent, Page, PageRequest, PeerHealth,
+        PeerTransport, PushPull, SlotComparison,
+        deferral::{Deferral, Urgency},
         dial::{Connection, Dialer, LinkConnection},
         flow::{Confirmations, FlowControl},
         label::Label,
@@ -202,9 +202,8 @@ impl StreamTransport {
         peer: &PeerLink,
         operations: impl IntoIterator<Item = Operation>,
         now: Now,
-        is_awaited: bool,
+        urgency: Urgency,
     ) -> Vec<(u64, NotSent)> {
-        let urgency = self.deferral.urgency(is_awaited);
         let submitted = peer.link.submit(operations, now.monotonic, urgency);
         if submitted.needs_timer {
             self.deferral.want_flush();
@@ -257,6 +256,7 @@ impl PeerTransport for StreamTransport {
                 target: *target,
                 has_ended: AtomicBool::new(false),
                 is_connecting: AtomicBool::new(true),
+                is_reader: AtomicBool::new(false),
                 has_failed_log: AtomicBool::new(false),
                 evicts_at_entries: AtomicU64::new(0),
                 renewal: Notify::new(),
@@ -276,13 +276,6 @@ impl PeerTransport for StreamTransport {
         for peer in &self.peers {
             (peer.link.is_in_own_zone).store(members.contains(&peer.node_id), Ordering::Relaxed);
         }
-    }
-
-    fn contact(&self, peer: NodeId, now: Monotonic, quiet_max: Duration) -> Contact {
-        self.peers.get(&peer).map_or_else(Contact::default, |peer| {
-            peer.link.probe_if_quiet(now, quiet_max);
-            peer.link.contact()
-        })
     }
 
     fn has_failed_logs(&self) -> bool {
@@ -325,7 +318,8 @@ impl PeerTransport for StreamTransport {
         }
         shared.make_sendable(&mut operation);
         let peer = self.peers.get(&peer).ok_or(NotSent::Disconnected)?;
-        match self.queue(&peer, [operation], now, is_awaited).pop() {
+        let urgency = self.deferral.urgency_of(&operation, is_awaited);
+        match self.queue(&peer, [operation], now, urgency).pop() {
             Some((_token, refusal)) => Err(refusal),
             None => Ok(()),
         }
@@ -358,7 +352,7 @@ impl PeerTransport for StreamTransport {
         let Some(peer) = self.peers.get(&peer) else {
             return operations.iter().map(|it| it.token).collect();
         };
-        let refused = self.queue(&peer, operations, now, is_awaited);
+        let refused = self.queue(&peer, operations, now, self.deferral.urgency(is_awaited));
         let refused = refused.into_iter();
         refused.map(|(token, _refusal)| token).collect()
     }
@@ -397,12 +391,16 @@ impl PeerTransport for StreamTransport {
             late_after: None,
             has_batch: false,
             is_in_own_zone: false,
+            is_reader: false,
         };
         if peer == self.shared.config.own {
             return of(LinkState::Up);
         }
         let peer = self.peers.get(&peer);
-        peer.map_or(of(LinkState::Down), |peer| peer.link.peer_health(now))
+        peer.map_or(of(LinkState::Down), |peer| PeerHealth {
+            is_reader: peer.is_reader.load(Ordering::Relaxed),
+            ..peer.link.peer_health(now)
+        })
     }
 
     fn round_trip_of(&self, node: NodeId) -> Option<Duration> {
@@ -553,6 +551,7 @@ impl PeerTransport for StreamTransport {
             sender: shared.node.boot.load(Ordering::Acquire),
             receiver: peer.boot_id.0,
             clock: shared.hybrid_now(),
+            knows_readers: true,
             ..surveys::encode(&survey)
         };
         self.call(peer.node_id, request, Connection::survey, move |response| {
@@ -756,6 +755,7 @@ impl Shared {
             metrics: Arc::clone(&node.metrics),
             wal: node.wal.clone(),
             staging: Arc::clone(node.replica.staging()),
+            grantor: Arc::clone(node.replica.grantor()),
             own: self.config.own,
             sender: node.boot.load(Ordering::Acquire),
             flow: Arc::clone(&self.flow),
@@ -776,6 +776,7 @@ impl Shared {
         (self.node.wal).note_mark(BootId(batch.sender), batch.durable_mark);
         (peer.evicts_at_entries).store(batch.evicts_at_entries, Ordering::Relaxed);
         (peer.has_failed_log).store(batch.log_failed, Ordering::Relaxed);
+        (peer.is_reader).store(batch.is_reader, Ordering::Relaxed);
         if batch.log_failed {
             self.has_failed_logs.store(true, Ordering::Relaxed);
         }
@@ -816,7 +817,9 @@ impl Shared {
             .get(Direction::Received)
             .inc();
         let published = known_micros(batch.round_trip_micros.into());
-        let has_hints = batch.hint_targets.contains(&self.config.own.0);
+        if batch.is_reader {
+            self.node.replica.chains().note_reader(now.monotonic);
+        }
         let mut malformed = None;
         let answers = batch.replies.into_iter().map_while(|reply| {
             let answer = wire::decode_reply(reply);
@@ -831,7 +834,7 @@ impl Shared {
             return Err(malformed);
         }
         if round_trip.is_some() {
-            peer.link.note_published(published, has_hints);
+            peer.link.note_published(published);
         }
         // On the wire, 0 means that the peer's wall clock is unknown.
         if let Some(round_trip) = round_trip.filter(|_| batch.wall_millis > 0) {

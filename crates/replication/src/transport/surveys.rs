@@ -173,10 +173,10 @@ pub fn decode_result(
     slots: usize,
 ) -> Result<SurveyResult, Malformed> {
     check_places(response.places.len(), slots)?;
-    let votes = response.votes.iter().map(|vote| Vote {
-        is_full: vote.full,
-        carry: vote.carry.as_ref().and_then(decode_carry),
-    });
+    let votes = response
+        .votes
+        .iter()
+        .map(|vote| Vote::of(vote.full, vote.carry.as_ref().and_then(decode_carry)));
     let votes: Vec<Vote> = votes.collect();
     let vote_at = |place: u32| {
         let count = votes.len();
@@ -262,7 +262,7 @@ mod tests {
     fn any_vote() -> impl Strategy<Value = Option<Vote>> {
         let carry = (any_configuration(), 1..3u8).prop_map(|(of, cover)| Carry { of, cover });
         let vote = (any::<bool>(), prop::option::of(carry));
-        prop::option::of(vote.prop_map(|(is_full, carry)| Vote { is_full, carry }))
+        prop::option::of(vote.prop_map(|(is_full, carry)| Vote::of(is_full, carry)))
     }
 
     proptest! {

@@ -1,6 +1,7 @@
 //! Encodes operations and answers as protobuf messages.
 
 mod operations;
+mod permits;
 mod proposals;
 mod read_replies;
 mod receipts;
@@ -9,7 +10,7 @@ mod remnants;
 mod updates;
 
 pub use operations::{
-    ReceivedBatch, decode_batch, put_accepts_trees, put_confirmation, put_operation, read_batch,
+    ReceivedBatch, decode_batch, put_confirmation, put_flags, put_operation, read_batch,
 };
 pub use references::{decode_references, encode_references, sendable_reply};
 pub(super) use remnants::{decode_counts, decode_database, encode_counts};
@@ -24,6 +25,7 @@ use super::CallError;
 use crate::{
     clock::Monotonic,
     operation::{BATCH_KEYS_MAX, Failure, OperationReply, ReadReply, RecordReply, WriteReply},
+    quorum::OwnerSet,
     ring::{
         SlotConfiguration,
         slot::{Carry, Vote},
@@ -134,6 +136,10 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             reply.reads = Some(Box::new(read_replies::encode(replies)));
             Outcome::Ok
         }
+        OperationReply::Permit(result) => {
+            reply.permit = Some(permits::encode_reply(*result));
+            Outcome::Ok
+        }
         // These answer an operation that brought this node forwarded atomic updates, or their results. The reply only
         // confirms receipt, because results always travel in an operation of their own.
         OperationReply::Accepted | OperationReply::UpdateResults(_) => Outcome::Taken,
@@ -207,9 +213,18 @@ pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Mal
         let replies = read_replies::decode(*replies)?;
         return Ok((reply.token, OperationReply::Reads(replies)));
     }
+    if let Some(result) = reply.permit {
+        return Ok((
+            reply.token,
+            OperationReply::Permit(Box::new(permits::decode_reply(result)?)),
+        ));
+    }
     let vote = Vote {
         is_full: reply.full,
         carry: reply.carry.as_ref().and_then(decode_carry),
+        readers: OwnerSet::from_bits(reply.readers as u8),
+        is_local: reply.local,
+        is_overwritten: reply.overwritten,
     };
     let answer = match reply.outcome() {
         Outcome::Ok => match reply.record {
@@ -271,6 +286,8 @@ pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Mal
 fn encode_vote(reply: &mut peer::Reply, vote: Vote) {
     reply.full = vote.is_full;
     reply.carry = vote.carry.map(encode_carry);
+    reply.readers = vote.readers.bits().into();
+    (reply.local, reply.overwritten) = (vote.is_local, vote.is_overwritten);
 }
 
 pub(super) fn encode_carry(carry: Carry) -> peer::Carry {

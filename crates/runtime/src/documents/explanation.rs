@@ -17,6 +17,7 @@ pub fn explanation_document(explain: &Explain) -> Json {
         },
         "ring_hash": explain.ring_hash,
         "needed": explain.needed,
+        "read_path": explain.read_path,
         "attempts": explain.attempts,
         "restamps": explain.restamps,
         "owners": explain.owners.iter().map(owner_json).collect::<Vec<_>>(),

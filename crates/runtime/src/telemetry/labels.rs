@@ -319,6 +319,28 @@ labels! {
         /// Forwards atomic updates to the node that executes them, or sends their results back to the node that
         /// forwarded them.
         Updates = "updates",
+        /// Maintains local reads: a permit, an invalidation, a report of stable records or a comparison of slots.
+        Permit = "permit",
+    }
+
+    /// Why a read has needed messages between nodes.
+    NonLocalCause = "cause" {
+        /// This node is no owner, and one owner has answered from its own copy.
+        OneOwner = "one_owner",
+        /// This node is no full owner, and the read has asked a quorum.
+        NotOwner = "not_owner",
+        /// This node has too few permits.
+        NoPermit = "no_permit",
+        /// This node's copy is not known to be current: it is being written, or it is older than the permits.
+        Unconfirmed = "unconfirmed",
+        /// This node has no value of the key, and other owners may have one.
+        NoRecord = "no_record",
+        /// A transaction, a pipeline or a write with an unknown outcome holds the key.
+        Blocked = "blocked",
+        /// The read belongs to a command on several keys, of which one was not local.
+        SeveralKeys = "several_keys",
+        /// The settings, the consistency level or the command need a quorum.
+        Requested = "requested",
     }
 
     /// The outcome of a request to an owner.

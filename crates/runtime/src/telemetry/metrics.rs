@@ -22,8 +22,9 @@ use super::{
     exposition::{self, Format},
     labels::{
         AccessDenial, Api, BreakerState, BufferPart, Code, ConnectionEnd, Direction, FillOutcome,
-        Handles, HedgeOutcome, HintDropReason, LabelSet, Lookup, Op, OperationOutcome, PeerRefusal,
-        RemovalReason, RepairMode, RetryReason, ShedReason, WalSource,
+        Handles, HedgeOutcome, HintDropReason, LabelSet, Lookup, NonLocalCause, Op,
+        OperationOutcome, PeerRefusal, RemovalReason, RepairMode, RetryReason, ShedReason,
+        WalSource,
     },
     latencies::{Exemplar, Exemplars, Latencies},
     logs,
@@ -181,13 +182,18 @@ metrics! {
     proposals_refused: Counter,
     /// Sets and Deletes that this node executed as atomic updates, because their key was contended or fenced.
     writes_queued: Counter,
-    /// Keys that this node has read from its own copies, for Redis clients with local reads.
+    /// Reads of keys that this node has answered from its own copies, although they have other owners.
     local_reads: Counter,
-    /// Slots that this node may read locally. 0 before the first local read.
+    /// Reads of keys that have needed messages between nodes, by the cause.
+    nonlocal_reads: Handles<NonLocalCause, Counter>,
+    /// Slots that this node may read locally. 0 while it asks for no permits.
     local_read_slots: Gauge,
-    /// Keys that need quorum reads, because this node has acknowledged a write that its own copy may lack. At 16384, all keys
-    /// need them until the next anti-entropy.
-    local_read_backlog_keys: Gauge,
+    /// Terms of permits that this node has begun. After each, its copies of the grantor's slots must be confirmed again.
+    permit_terms: Counter,
+    /// Times that this node has revoked the permits of a reader that did not answer.
+    permit_revocations: Counter,
+    /// Keys of which this node has invalidated a reader's copy, because the reader has not stored or returned their version.
+    reader_invalidations: Counter,
     /// Intents that this node resolved for another transaction, whose coordinator had left them behind.
     intents_resolved: Counter,
     /// Keys to which this node gave the new value of an unfinished transaction, because its decision record was lost.

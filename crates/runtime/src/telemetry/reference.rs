@@ -98,6 +98,11 @@ Other values of labels that are not obvious:
   (an operator ran `node hints drop`)
 - `hints_retried_total`, `pull_retries_total`: `refused` (the receiver rejected records, usually because its clock is
   behind), `failed` (the call between the nodes failed)
+- `nonlocal_reads_total`: `one_owner` (this node is no owner, and one owner has answered from its own copy), `not_owner`
+  (it is no owner, and has asked a quorum), `no_permit` (it has too few permits), `unconfirmed` (its copy is not known to be
+  current), `no_record` (it has no value, and other owners may have one), `blocked` (a transaction, a pipeline or a write with
+  an unknown outcome holds the key), `several_keys` (another key of the command was not local), `requested` (the settings, the
+  consistency level or the command need a quorum)
 - `peers_refused_total`: `plain` (not encrypted), `secret` (the other side does not have the cluster secret),
   `handshakes` (there were too many TLS handshakes at once)
 - `replica_requests_total`: `newer` (the owner holds a newer version of the key), `wrong_config` (the owner and the

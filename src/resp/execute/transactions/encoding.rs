@@ -56,7 +56,6 @@ fn decode_reply(encoded: Bytes) -> Reply {
 pub(super) fn encode_forward<'a>(
     members: impl Iterator<Item = &'a Member>,
     found: impl Iterator<Item = u64>,
-    wants_changed_keys: bool,
 ) -> Bytes {
     let mut scripts = Vec::new();
     let transactions = members.map(|Member { transaction, .. }| {
@@ -80,7 +79,6 @@ pub(super) fn encode_forward<'a>(
         transactions,
         scripts,
         found_keys: found.collect(),
-        wants_changed_keys,
     }
     .encode_to_vec()
     .into()
@@ -119,17 +117,12 @@ fn encode_item(item: &Item, protocol: Protocol, scripts: &mut Vec<Bytes>) -> Opt
     })
 }
 
-/// Returns the transactions, of which there is at least one, the hashes of further keys, and whether the origin wants the
-/// changed keys.
-pub(super) fn decode_forward(
-    port: &Arc<Port>,
-    encoded: Bytes,
-) -> Option<(Vec<Member>, Vec<u64>, bool)> {
+/// Returns the transactions, of which there is at least one, and the hashes of further keys.
+pub(super) fn decode_forward(port: &Arc<Port>, encoded: Bytes) -> Option<(Vec<Member>, Vec<u64>)> {
     let peer::Forward {
         transactions,
         scripts,
         found_keys,
-        wants_changed_keys,
     } = peer::Forward::decode(encoded).ok()?;
     let scripts = scripts
         .iter()
@@ -181,7 +174,6 @@ pub(super) fn decode_forward(
             .collect::<Option<Vec<_>>>()
             .filter(|it| !it.is_empty())?,
         found_keys,
-        wants_changed_keys,
     ))
 }
 
@@ -208,11 +200,7 @@ fn decode_plain(plain: &forward::Plain) -> Option<(Command, Form)> {
     })
 }
 
-pub(super) fn encode_results(
-    members: &[Member],
-    results: Vec<Results>,
-    changed_keys: Option<Vec<Bytes>>,
-) -> Bytes {
+pub(super) fn encode_results(members: &[Member], results: Vec<Results>) -> Bytes {
     let results = members.iter().zip(results).map(
         |(
             Member { transaction, .. },
@@ -251,7 +239,6 @@ pub(super) fn encode_results(
     peer::ForwardReplies {
         results: results.collect(),
         shared_keys: Vec::new(),
-        changed_keys: changed_keys.map(|keys| forward_replies::ChangedKeys { keys }),
     }
     .encode_to_vec()
     .into()
@@ -275,15 +262,12 @@ pub(super) struct ForwardResults {
     pub(super) results: Vec<Results>,
     /// The hashes of the keys that other nodes use too.
     pub(super) shared: Vec<u64>,
-    /// `None` if the sequencer has not listed the changed keys.
-    pub(super) changed: Option<Vec<Key>>,
 }
 
 pub(super) fn decode_results(encoded: Bytes) -> Option<ForwardResults> {
     let peer::ForwardReplies {
         results,
         shared_keys,
-        changed_keys,
     } = peer::ForwardReplies::decode(encoded).ok()?;
     let results = results.into_iter().map(|it| {
         let mut replies = it.replies.into_iter().map(decode_reply);
@@ -314,6 +298,5 @@ pub(super) fn decode_results(encoded: Bytes) -> Option<ForwardResults> {
     Some(ForwardResults {
         results: results.collect(),
         shared: shared_keys,
-        changed: changed_keys.map(|it| it.keys.into_iter().map(Key::new).collect()),
     })
 }

@@ -2,8 +2,6 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
-
 use super::{
     ClientTransaction, encoding,
     run::{Member, Results, check_limits, run},
@@ -27,8 +25,6 @@ pub(super) struct Part {
     pub(super) members: Vec<Member>,
     /// If another node has forwarded them, its reply record and the next number.
     pub(super) forward: Option<TransactionId>,
-    /// Whether the origin of a forward has local reads, and so must know which keys have changed.
-    pub(super) wants_changed_keys: bool,
     /// Whether its keys have changed during a read without leases. This node's copies would probably be outdated too.
     pub(super) avoids_copies: bool,
 }
@@ -44,22 +40,6 @@ impl Part {
         hashes.sort_unstable();
         hashes.dedup();
         hashes
-    }
-
-    /// The keys that it may have changed. Scripts can change any key of the workspace.
-    fn changed_keys(&self, state: &TransactionState) -> Vec<Bytes> {
-        let (workspace, stored) = (&state.workspace, |key: &Key| key.bytes().clone());
-        if self.has_scripts() {
-            return workspace.all_changed_keys().map(stored).collect();
-        }
-        let declared = self
-            .members
-            .iter()
-            .flat_map(|it| it.transaction.declared_keys());
-        declared
-            .filter(|it| workspace.changed_entry(it).is_some())
-            .map(stored)
-            .collect()
     }
 
     pub(super) fn has_scripts(&self) -> bool {
@@ -155,11 +135,7 @@ impl Group {
             if results.iter().map(Results::bytes).sum::<usize>() > FORWARD_RESULTS_BYTES_MAX {
                 return (Err(Fault::LargeReplies), state);
             }
-            let changed =
-                (part.wants_changed_keys.then(|| part.changed_keys(&state))).filter(|keys| {
-                    keys.iter().map(Bytes::len).sum::<usize>() <= FORWARD_RESULTS_BYTES_MAX
-                });
-            let replies = encoding::encode_results(&part.members, results, changed);
+            let replies = encoding::encode_results(&part.members, results);
             all.push(PartResults::Forward(ForwardOutcome::Executed(
                 replies.clone(),
             )));

@@ -167,7 +167,6 @@ impl Requests {
             jobs.iter()
                 .filter(|it| it.is_rescheduled)
                 .flat_map(|it| it.hashes.iter().copied()),
-            coordinator.keeps_backlog(),
         );
         let op = match jobs.iter().flat_map(Job::items).any(Item::may_write) {
             true => Op::Update,
@@ -193,12 +192,9 @@ impl Requests {
         let _is_in_outcome = self.execute(op, work).await;
 
         if let ForwardOutcome::Executed(encoded) = &outcome
-            && let Some(encoding::ForwardResults {
-                results,
-                shared,
-                changed,
-            }) = encoding::decode_results(encoded.clone())
-                .filter(|it| it.results.len() == jobs.len())
+            && let Some(encoding::ForwardResults { results, shared }) =
+                encoding::decode_results(encoded.clone())
+                    .filter(|it| it.results.len() == jobs.len())
         {
             let guard = &self.route.guard;
             guard
@@ -209,9 +205,6 @@ impl Requests {
             shared
                 .into_iter()
                 .for_each(|hash| coordinator.note_sequenced(hash, now));
-            if op == Op::Update {
-                coordinator.note_forwarded(changed);
-            }
             return jobs
                 .into_iter()
                 .zip(results)

@@ -71,7 +71,6 @@ impl Requests {
                 unknown_scripts,
             }],
             forward: None,
-            wants_changed_keys: false,
             avoids_copies: reading != Reading::Scheduled,
         });
         let mut results = None;

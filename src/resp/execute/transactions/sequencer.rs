@@ -77,7 +77,7 @@ impl Port {
         let guard = Arc::clone(&self.guard);
         let decoded = (guard.coordinator.updates_waiting() < WAITING_MAX)
             .then(|| encoding::decode_forward(self, forward.payload.clone()));
-        let Some((members, found, wants_changed_keys)) = decoded.flatten() else {
+        let Some((members, found)) = decoded.flatten() else {
             return false;
         };
         let span = forward
@@ -93,11 +93,11 @@ impl Port {
             arrived: now,
             trace,
             place: ReplyPlace::Combined,
+            accepts_local: false,
         };
         let part = Arc::new(Part {
             members,
             forward: Some(forward.id),
-            wants_changed_keys,
             avoids_copies: false,
         });
 

@@ -16,6 +16,7 @@ use super::{
     configuration::{Configuration, Quorums, SlotConfiguration},
     walk::{self, HasEnded},
 };
+use crate::owner_set::OwnerSet;
 use crate::ring::RingMember;
 
 #[derive(Clone, PartialEq, Eq, Hash, Debug)]
@@ -114,6 +115,28 @@ pub struct Vote {
     pub is_full: bool,
     /// The configuration that the owner carries, if it is not full.
     pub carry: Option<Carry>,
+    /// The owners that may read the slot locally, because they have this owner's permit.
+    pub readers: OwnerSet,
+    /// For a read that accepts a local answer: the owner could answer it locally, so this answer is a quorum by itself.
+    pub is_local: bool,
+    /// For a write that the owner has not stored: it has a newer record or ghost of the key.
+    pub is_overwritten: bool,
+}
+
+impl Vote {
+    /// The usual vote.
+    pub const FULL: Self = Self::of(true, None);
+
+    /// A vote that says nothing about local reads.
+    pub const fn of(is_full: bool, carry: Option<Carry>) -> Self {
+        Self {
+            is_full,
+            carry,
+            readers: OwnerSet::NONE,
+            is_local: false,
+            is_overwritten: false,
+        }
+    }
 }
 
 /// The configuration that an owner carries: the owner was full when it left this configuration, and has no other
@@ -343,10 +366,7 @@ impl SlotState {
         if self.configuration.id() != requested || !self.configuration.names(own) {
             return None;
         }
-        Some(Vote {
-            is_full: self.is_full,
-            carry: self.carry(quorums),
-        })
+        Some(Vote::of(self.is_full, self.carry(quorums)))
     }
 
     /// The configuration that this node carries, with the size of its covers.

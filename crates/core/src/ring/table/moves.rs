@@ -103,6 +103,21 @@ impl SlotTable {
         moves.collect()
     }
 
+    /// Like [`Self::moves`]. If moves are due and `may_move` returns `false`, returns none, and they stay due.
+    pub fn moves_if(&mut self, may_move: impl FnOnce() -> bool) -> Vec<Move> {
+        let higher = |slot: Slot| Some((slot, self.cells[slot.index()].higher.clone()?));
+        let reported = Vec::from_iter(self.dirty.iter().filter_map(higher));
+        let moves = self.moves();
+        if moves.is_empty() || may_move() {
+            return moves;
+        }
+        for (slot, higher) in reported {
+            self.cells[slot.index()].higher = Some(higher);
+        }
+        self.dirty.extend(moves.iter().map(|it| it.slot));
+        Vec::new()
+    }
+
     fn next_configuration(
         &mut self,
         ring: &Ring,

@@ -1,6 +1,6 @@
 //! The index of a shard, which finds the location of a record by its position.
 //!
-//! Each slot has a *span* of cells. A cell has a location and a *tag*: the upper 28 bits of the key's hash. The *home* of
+//! Each slot has a *span* of cells. A cell has a location, a *clean* bit and a *tag*: the upper 27 bits of the key's hash. The *home* of
 //! a tag in its span grows with the tag, and collisions use ordered linear probing. The cells of a span are therefore in
 //! the order of positions, and no cell between a tag's home and its cell is empty. The last cell of a span is empty.
 //!
@@ -12,12 +12,17 @@
 use std::ops::Range;
 
 use super::pages::{LOCATION_BITS, Location, PAGE_BYTES};
-use crate::store::{
-    entry::{HASH_BITS, Position},
-    stride::Stride,
+use crate::{
+    key::Slot,
+    store::{
+        entry::{HASH_BITS, Position},
+        stride::Stride,
+    },
 };
 
-const TAG_BITS: u32 = u64::BITS - LOCATION_BITS;
+const CLEAN: u64 = 1 << LOCATION_BITS;
+const TAG_SHIFT: u32 = LOCATION_BITS + 1;
+const TAG_BITS: u32 = u64::BITS - TAG_SHIFT;
 const TAG_MASK: u64 = (1 << TAG_BITS) - 1;
 const LOCATION_MASK: u64 = (1 << LOCATION_BITS) - 1;
 /// Empty cells that a span gets after its last home and its last used cell.
@@ -72,7 +77,7 @@ const fn tag_of(position: Position) -> u64 {
 }
 
 const fn split(cell: u64) -> (u64, Location) {
-    (cell >> LOCATION_BITS, Location(cell & LOCATION_MASK))
+    (cell >> TAG_SHIFT, Location(cell & LOCATION_MASK))
 }
 
 /// Rounds large allocations up to whole pages, so that pages can reuse them. Smaller gaps would be returned to the system,
@@ -169,10 +174,36 @@ impl Index {
         end - cells.len() + found.expect("each record has a cell")
     }
 
-    /// Points the cell of a record to another location.
+    /// Points the cell of a record to another location. Keeps its clean bit.
     pub(super) fn replace(&mut self, position: Position, old: Location, new: Location) {
         let cell = self.cell_of(position, old);
-        self.cells[cell] = tag_of(position) << LOCATION_BITS | new.0;
+        self.cells[cell] = self.cells[cell] & !LOCATION_MASK | new.0;
+    }
+
+    #[inline]
+    pub(super) fn is_clean(&self, position: Position, location: Location) -> bool {
+        let mut cells = self.cells_from(position).iter();
+        cells
+            .find(|cell| split(**cell).1 == location)
+            .is_some_and(|cell| cell & CLEAN != 0)
+    }
+
+    #[inline]
+    pub(super) fn set_clean(&mut self, position: Position, location: Location, is_clean: bool) {
+        let cell = self.cell_of(position, location);
+        self.cells[cell] = self.cells[cell] & !CLEAN | (CLEAN * u64::from(is_clean));
+    }
+
+    /// Sets the clean bit of each record of a slot to what `is_clean` returns for its location and its present bit.
+    pub(super) fn update_clean(&mut self, slot: Slot, is_clean: impl Fn(Location, bool) -> bool) {
+        let slot = self.stride.span(slot);
+        for part in 0..self.spans_of(slot).len() {
+            let cells = self.spans_of(slot)[part].cells();
+            for cell in self.cells[cells].iter_mut().filter(|it| **it != 0) {
+                *cell = *cell & !CLEAN
+                    | (CLEAN * u64::from(is_clean(split(*cell).1, *cell & CLEAN != 0)));
+            }
+        }
     }
 
     /// Adds a cell. `is_later` says whether a record with the same tag has a higher position.
@@ -190,7 +221,7 @@ impl Index {
             let free = at + cells[at..].iter().take_while(|it| **it != 0).count();
             if free + 1 < cells.len() {
                 cells.copy_within(at..free, at + 1);
-                cells[at] = tag << LOCATION_BITS | new.0;
+                cells[at] = tag << TAG_SHIFT | new.0;
                 return self.count(of, 1);
             }
             self.grow(of);

@@ -237,6 +237,7 @@ impl Shard {
         let new = Stored::new(position, location, self.pages.head(location));
         self.account_database(old.as_ref(), Some(&new));
         if let Some(old) = old {
+            self.note_replaced(&old);
             self.index.replace(position, old.location, location);
             self.account(&old, false);
             self.pages.remove(old.location, old.head);
@@ -251,6 +252,7 @@ impl Shard {
     #[inline]
     pub(super) fn overwrite(&mut self, old: Stored, head: Head, value: &[u8]) {
         let new = Stored { head, ..old };
+        self.note_replaced(&old);
         self.account(&old, false);
         self.pages.overwrite(old.location, head, value);
         self.account(&new, true);
@@ -258,6 +260,7 @@ impl Shard {
     }
 
     pub(super) fn remove(&mut self, stored: Stored) {
+        self.note_removed(stored.position.slot());
         self.account(&stored, false);
         self.account_database(Some(&stored), None);
         self.index.remove(stored.position, stored.location);

@@ -115,7 +115,10 @@ impl CoordinatorContext {
     }
 }
 
-pub(super) fn is_slow(round_trip: Option<Duration>, best: Option<Duration>) -> bool {
+pub(in crate::coordinator) fn is_slow(
+    round_trip: Option<Duration>,
+    best: Option<Duration>,
+) -> bool {
     round_trip
         .zip(best)
         .is_some_and(|(own, best)| own > 2 * best + SLOW_MARGIN)

@@ -19,6 +19,8 @@ pub(in crate::coordinator) struct Preference {
     owners: usize,
     /// Number of reachable owners, including this node.
     pub(in crate::coordinator) reachable: u8,
+    /// The peers that probably read locally, and whose links work.
+    pub(in crate::coordinator) readers: OwnerSet,
     /// Delay after which an owner's reply counts as late, so that a read may ask another owner, by position. `None` if
     /// too few replies have been measured.
     late_after: [Option<Duration>; OWNERS_MAX],
@@ -49,6 +51,7 @@ impl Preference {
     ) -> Self {
         let mut ranked = [(LinkState::Down, true, Duration::MAX, u8::MAX); OWNERS_MAX];
         let (mut late_after, mut owners, mut reachable) = ([None; OWNERS_MAX], 0, 0);
+        let mut readers = OwnerSet::NONE;
         // The round-trip times of the nearest peer, and of the nearest one in this zone with its position.
         let (mut nearest, mut in_zone) = (Duration::MAX, None::<(Duration, u8)>);
         for (position, owner) in (0u8..)
@@ -61,6 +64,9 @@ impl Preference {
             } else {
                 let peer_health = peer_health(owner.node_id);
                 late_after[usize::from(position)] = peer_health.late_after;
+                if peer_health.is_reader && peer_health.reach == LinkState::Up {
+                    readers.insert(position);
+                }
                 // A peer without measurements has a round-trip time of zero, but must still rank behind this node.
                 let round_trip = peer_health.round_trip.max(Duration::from_micros(1));
                 if peer_health.reach == LinkState::Up && !placement.newcomers.contains(position) {
@@ -93,6 +99,7 @@ impl Preference {
             positions,
             owners,
             reachable,
+            readers,
             late_after,
         }
     }
@@ -102,9 +109,14 @@ impl Preference {
         &self.positions[..usize::from(count).min(self.owners)]
     }
 
-    /// The owners that get a write without delay: a quorum, but at least `PROMPT_COPIES_MIN`.
+    /// All owners, the most preferred first.
+    pub(in crate::coordinator) fn all(&self) -> &[u8] {
+        &self.positions[..self.owners]
+    }
+
+    /// The owners that get a write without delay: a quorum, but at least `PROMPT_COPIES_MIN`, and the readers.
     pub(in crate::coordinator) fn prompt_copies(&self, requirement: QuorumRequirement) -> OwnerSet {
-        let mut copies = OwnerSet::default();
+        let mut copies = self.readers;
         for position in self.first(requirement.required.max(PROMPT_COPIES_MIN)) {
             copies.insert(*position);
         }

@@ -29,7 +29,7 @@ use crate::{
     ring::Ring,
     sync::{Mutex, lock},
     telemetry::{
-        HedgeOutcome, Op, RepairMode,
+        HedgeOutcome, NonLocalCause, Op, RepairMode,
         traces::{KeyValue, Span, SpanEvent, SpanKind, SpanScope},
     },
     transport::LinkState,
@@ -68,6 +68,8 @@ struct Timeline {
     /// The slot and owners of the last attempt, and the number of owners that the attempt needs. Set only for explained
     /// requests.
     planned: Option<(Placement, u8)>,
+    /// See [`Explanation::read_path`].
+    read_path: Option<&'static str>,
 }
 
 impl<'a> Recorder<'a> {
@@ -171,6 +173,14 @@ impl<'a> Recorder<'a> {
         if let Some(recording) = self.explained() {
             lock(&recording.timeline).planned = Some((placement.clone(), requirement.required));
         }
+    }
+
+    /// Records why a read was not local. `None` means that it was.
+    pub(in crate::coordinator) fn note_read_path(&self, cause: Option<NonLocalCause>) {
+        self.record(|timeline, _| {
+            timeline.read_path =
+                Some(cause.map_or("local", crate::telemetry::labels::Label::as_str))
+        });
     }
 
     /// Ends the current stage and starts another one.
@@ -337,6 +347,7 @@ impl Timeline {
             events: Vec::new(),
             attempts: 0,
             planned: None,
+            read_path: None,
         }
     }
 
@@ -366,6 +377,10 @@ impl Timeline {
                 i64::from(self.count(Event::Restamped)),
             ),
         ]);
+        span.note(
+            self.read_path
+                .map(|it| KeyValue::new("shard_cache.read_path", it)),
+        );
         span.happened(self.events.iter().map(|(event, at)| SpanEvent {
             name: event.as_str(),
             at: *at,
@@ -401,6 +416,7 @@ impl CoordinatorContext {
             ring_hash: self.map.ring.load().as_deref().map(Ring::hash),
             owners: owners.collect(),
             needed,
+            read_path: timeline.read_path,
             attempts: timeline.attempts,
             restamps: timeline.count(Event::Restamped),
             requests: std::mem::take(&mut timeline.requests),

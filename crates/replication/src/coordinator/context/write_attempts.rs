@@ -11,7 +11,9 @@ use crate::planted;
 use crate::{
     clock::Now,
     coordinator::{
-        context::{CoordinatorContext, RequestAttempt, preference::Preference},
+        context::{
+            CoordinatorContext, RequestAttempt, preference::Preference, readers::StableRecords,
+        },
         exchange::{
             Exchange, Hinting, WriteExchange,
             in_flight::ExchangeHandle,
@@ -91,6 +93,7 @@ impl AttemptResult {
             mark_millis: 0,
             is_near_transaction: false,
             is_simultaneous: false,
+            is_local: false,
             updated: None,
             envelope: None,
         }
@@ -172,10 +175,7 @@ impl CoordinatorContext {
             if woken == WakeReason::Expired && on_newer.origin() != Origin::ValidRead {
                 woken = Box::pin(self.await_late_replies(&handle, attempt.options)).await;
             }
-            let step = handle.write(|write| match write.tally.release() {
-                Some(position) => ControlFlow::Continue(position),
-                None => ControlFlow::Break(AttemptResult::reached(write, requirement, woken)),
-            });
+            let step = self.continue_write(&handle, requirement, woken);
             let Some(ControlFlow::Continue(position)) = step else {
                 break step.and_then(ControlFlow::break_value);
             };
@@ -191,6 +191,26 @@ impl CoordinatorContext {
         attempt.recorder.finish_exchange(handle);
         Ok(result
             .unwrap_or_else(|| AttemptResult::of(&WriteTally::new(requirement, on_newer), None)))
+    }
+
+    /// Returns the position of this node if it must now store its copy of a proposal, and otherwise the result.
+    #[inline]
+    fn continue_write(
+        &self,
+        handle: &ExchangeHandle<'_>,
+        requirement: QuorumRequirement,
+        woken: WakeReason,
+    ) -> Option<ControlFlow<AttemptResult, u8>> {
+        let mut stable = StableRecords::default();
+        let step = handle.write(|write| match write.tally.release() {
+            Some(position) => ControlFlow::Continue(position),
+            None => {
+                stable.add(write, 1);
+                ControlFlow::Break(AttemptResult::reached(write, requirement, woken))
+            }
+        });
+        self.report_stable(stable, None);
+        step
     }
 
     #[inline]
@@ -232,7 +252,7 @@ impl CoordinatorContext {
             false => (Purpose::Write, Stage::Quorum),
         };
         let mut tally = self.write_tally(placement, requirement, on_newer);
-        tally.count_holders(attempt.holders);
+        tally.count_holders(attempt.holders, attempt.readers);
         let now = self.clock.now();
         let preference = Preference::new(placement, self.own, |peer| {
             let health = self.transport.peer_health(peer, now.monotonic);

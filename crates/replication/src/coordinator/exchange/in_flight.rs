@@ -4,20 +4,25 @@
 
 use std::{
     cell::LazyCell,
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     iter::{from_fn, once},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::SeqCst},
+    },
 };
 
 use shard_cache_membership::identity::NodeId;
+use tokio::sync::Notify;
 
 use crate::{
     clock::{Clock, Monotonic},
     coordinator::{
         exchange::{
             Exchange, ReadExchange, UpdateReplies, WriteBatch, WriteExchange,
-            pending::{PendingTable, Schedule, Token, WakeReason},
+            pending::{Exchange as _, PendingTable, Schedule, Token, WakeReason},
             read_batch::ReadBatch,
+            readers::{NamedReader, ReaderWait, Waiter},
             replica_requests::ReplicaSpans,
         },
         explanation::{Hint, ReplicaRequest},
@@ -30,7 +35,7 @@ use crate::{
     telemetry::Metrics,
     trace::TraceParent,
     transport::Completions,
-    version::{DRIFT_MAX_MILLIS, Stamp, Version},
+    version::{HybridClock, Stamp, Version},
 };
 
 /// Number of independently locked parts of the table.
@@ -44,14 +49,25 @@ pub struct InFlightRequests {
     hints: Arc<PendingHints>,
     snapshot: Arc<PublishedSlots>,
     clock: Arc<dyn Clock>,
+    hybrid: Arc<HybridClock>,
     metrics: Arc<Metrics>,
+    /// Whether an exchange has involved readers since the last tick of [`Self::check_readers`].
+    has_readers: AtomicBool,
+    /// Notified when `has_readers` is set, and when a reader must be informed.
+    pub(in crate::coordinator) has_reader_news: Notify,
+}
+
+/// What [`InFlightRequests::check_readers`] has found.
+#[derive(Default)]
+pub(in crate::coordinator) struct ReaderCheck {
+    pub(in crate::coordinator) uninformed: BTreeMap<NamedReader, Vec<Waiter>>,
+    /// The number of keys that only wait for readers.
+    pub(in crate::coordinator) waiting: usize,
+    /// Whether a further tick is needed.
+    pub(in crate::coordinator) has_readers: bool,
 }
 
 impl InFlightRequests {
-    pub(in crate::coordinator) fn hints(&self) -> &PendingHints {
-        &self.hints
-    }
-
     /// The owners that may lack a write that this node has stamped up to `until`, because they have not confirmed it yet, or
     /// because hints are pending for them.
     pub(in crate::coordinator) fn lagging_owners(&self, until: Stamp) -> BTreeSet<NodeId> {
@@ -60,7 +76,10 @@ impl InFlightRequests {
             let writes = match exchange {
                 Exchange::Write(write) => std::slice::from_ref(write),
                 Exchange::WriteBatch(batch) => &batch.writes,
-                Exchange::Read(_) | Exchange::ReadBatch(_) | Exchange::Updates(_) => &[],
+                Exchange::Read(_)
+                | Exchange::ReadBatch(_)
+                | Exchange::Updates(_)
+                | Exchange::Permit(_) => &[],
             };
             for write in writes.iter().filter(|it| it.record.version.stamp <= until) {
                 let owners = write.configuration.owners();
@@ -81,6 +100,7 @@ impl InFlightRequests {
         hints: Arc<PendingHints>,
         snapshot: Arc<PublishedSlots>,
         clock: Arc<dyn Clock>,
+        hybrid: Arc<HybridClock>,
         metrics: Arc<Metrics>,
     ) -> Self {
         Self {
@@ -88,7 +108,54 @@ impl InFlightRequests {
             hints,
             snapshot,
             clock,
+            hybrid,
             metrics,
+            has_readers: AtomicBool::new(false),
+            has_reader_news: Notify::new(),
+        }
+    }
+
+    /// Finds the readers that the coordinator must inform. Report each waiter to [`Self::note_informed`] afterwards.
+    pub(in crate::coordinator) fn check_readers(&self, is_tick: bool) -> ReaderCheck {
+        let mut check = ReaderCheck::default();
+        let mut has_any = false;
+        self.pending.update_each(|token, exchange| {
+            let has_readers = exchange.reader_wait() != ReaderWait::None;
+            if has_readers {
+                check.waiting += exchange.check_readers(token, is_tick, |reader, waiter| {
+                    check.uninformed.entry(reader).or_default().push(waiter);
+                });
+            }
+            has_any |= has_readers;
+            has_readers
+        });
+        // The next exchange with readers sets the flag again.
+        check.has_readers = has_any || !is_tick || self.has_readers.swap(false, SeqCst);
+        check
+    }
+
+    pub(in crate::coordinator) fn note_informed(&self, waiter: Waiter) {
+        self.update(waiter.token, |exchange| exchange.note_informed(waiter));
+    }
+
+    pub(in crate::coordinator) fn is_waiting(&self, waiter: &Waiter) -> bool {
+        self.contains(waiter.token.raw())
+    }
+
+    #[inline]
+    fn update(&self, token: Token, change: impl FnOnce(&mut Exchange)) {
+        let mut wait = ReaderWait::None;
+        let ended = self.pending.update(token, |exchange| {
+            change(exchange);
+            wait = exchange.reader_wait();
+        });
+        if wait == ReaderWait::Due || wait == ReaderWait::Possible && !self.has_readers.load(SeqCst)
+        {
+            self.has_readers.store(true, SeqCst);
+            self.has_reader_news.notify_one();
+        }
+        if let Some(ended) = ended {
+            self.follow_up(&ended);
         }
     }
 
@@ -165,9 +232,10 @@ impl InFlightRequests {
                 });
                 OwnerSet::default()
             }
-            Exchange::Read(_) | Exchange::ReadBatch(_) | Exchange::Updates(_) => {
-                OwnerSet::default()
-            }
+            Exchange::Read(_)
+            | Exchange::ReadBatch(_)
+            | Exchange::Updates(_)
+            | Exchange::Permit(_) => OwnerSet::default(),
         };
         if let Some(requests) = exchange.requests() {
             requests.end(kept);
@@ -201,6 +269,7 @@ impl InFlightRequests {
 
     /// Replaces each answer whose version is more than `DRIFT_MAX_MILLIS` ahead of this node's clock by
     /// [`Failure::Ahead`], so that one owner with a wrong clock cannot advance the hybrid logical clocks of other nodes.
+    /// Any other version advances the clock, which an invalidation of readers relies on.
     pub(in crate::coordinator) fn check_drift(
         &self,
         mut reply: OperationReply,
@@ -209,7 +278,7 @@ impl InFlightRequests {
         let wall_millis = LazyCell::new(wall_millis);
         let is_ahead = |version: Option<Version>| {
             version
-                .filter(|it| it.stamp.millis() > wall_millis.saturating_add(DRIFT_MAX_MILLIS))
+                .filter(|it| self.hybrid.observe(it.stamp, *wall_millis).is_err())
                 .inspect(|_| _ = self.metrics.hlc_rejected.inc())
                 .is_some()
         };
@@ -227,6 +296,7 @@ impl InFlightRequests {
             OperationReply::Write(_)
             | OperationReply::Failed(_)
             | OperationReply::Accepted
+            | OperationReply::Permit(_)
             | OperationReply::UpdateResults(_) => None,
         };
         if is_ahead(version) {
@@ -239,9 +309,10 @@ impl InFlightRequests {
 impl Completions for InFlightRequests {
     fn complete(&self, token: u64, reply: OperationReply) {
         let reply = self.check_drift(reply, || self.clock.wall_millis());
-        if let Some(ended) = self.pending.record_reply(Token::from_raw(token), reply) {
-            self.follow_up(&ended);
-        }
+        let token = Token::from_raw(token);
+        self.update(token, |exchange| {
+            exchange.record_reply(token.owner(), reply)
+        });
     }
 
     fn complete_together(&self, replies: Vec<(u64, OperationReply)>) {
@@ -253,15 +324,15 @@ impl Completions for InFlightRequests {
         while let Some((token, first)) = replies.next() {
             let rest = from_fn(|| replies.next_if(|(next, _)| next.is_same_exchange(token)));
             let all = once((token, first)).chain(rest);
-            let all = all.map(|(token, reply)| (token, checked(reply)));
-            if let Some(ended) = self.pending.record_replies(token, all) {
-                self.follow_up(&ended);
-            }
+            self.update(token, |exchange| {
+                all.for_each(|(token, reply)| exchange.record_reply(token.owner(), checked(reply)));
+            });
         }
     }
 
     fn stall(&self, token: u64) {
-        self.pending.stall(Token::from_raw(token));
+        let token = Token::from_raw(token);
+        self.update(token, |exchange| exchange.stall(token.owner()));
     }
 }
 
@@ -370,6 +441,14 @@ impl ExchangeHandle<'_> {
     ) -> Option<R> {
         self.inspect(|exchange| match exchange {
             Exchange::ReadBatch(batch) => Some(access(batch)),
+            _ => None,
+        })
+    }
+
+    /// The answer to a message about local reads. `None` until it has arrived.
+    pub(in crate::coordinator) fn permit_reply(&self) -> Option<OperationReply> {
+        self.inspect(|exchange| match exchange {
+            Exchange::Permit(answer) => answer.take(),
             _ => None,
         })
     }

@@ -106,7 +106,7 @@ impl Token {
         self.for_owner(0).0 == other.for_owner(0).0
     }
 
-    const fn owner(self) -> u8 {
+    pub(super) const fn owner(self) -> u8 {
         (self.0 & 0xff) as u8
     }
 
@@ -220,6 +220,26 @@ impl<E: Exchange> PendingTable<E> {
         }
     }
 
+    /// Changes all exchanges, each under the lock of its stripe. `change` returns whether the outcome may have changed.
+    pub(super) fn update_each(&self, mut change: impl FnMut(Token, &mut E) -> bool) {
+        for (stripe_index, stripe) in self.stripes.iter().enumerate() {
+            let (mut stripe, mut wakers) = (lock(stripe), Vec::new());
+            for (index, cell) in stripe.cells.iter_mut().enumerate() {
+                if let Some(entry) = &mut cell.entry
+                    && change(
+                        Token::new(stripe_index, index, cell.generation),
+                        &mut entry.exchange,
+                    )
+                    && entry.exchange.is_actionable()
+                {
+                    wakers.extend(entry.waker.take());
+                }
+            }
+            drop(stripe);
+            wakers.into_iter().for_each(Waker::wake);
+        }
+    }
+
     /// Inserts an exchange and returns its token. The entry stays at least until [`PendingTable::release`].
     ///
     /// # Errors
@@ -293,19 +313,6 @@ impl<E: Exchange> PendingTable<E> {
     pub fn record_reply(&self, token: Token, reply: E::Reply) -> Option<E> {
         self.update(token, |exchange| {
             exchange.record_reply(token.owner(), reply)
-        })
-    }
-
-    /// Adds several replies to the same exchange. Does not consume `replies` if the token is unknown.
-    pub fn record_replies(
-        &self,
-        token: Token,
-        replies: impl Iterator<Item = (Token, E::Reply)>,
-    ) -> Option<E> {
-        self.update(token, |exchange| {
-            for (token, reply) in replies {
-                exchange.record_reply(token.owner(), reply);
-            }
         })
     }
 
@@ -436,7 +443,8 @@ impl<E: Exchange> PendingTable<E> {
         wakers
     }
 
-    fn update(&self, token: Token, change: impl FnOnce(&mut E)) -> Option<E> {
+    /// Changes an exchange. Returns it if the change ended it and it needs follow-up. Does nothing if the token is unknown.
+    pub(super) fn update(&self, token: Token, change: impl FnOnce(&mut E)) -> Option<E> {
         let mut stripe = lock(self.stripe(token)?);
         let entry = stripe.entry(token)?;
         change(&mut entry.exchange);

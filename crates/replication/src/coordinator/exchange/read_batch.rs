@@ -5,8 +5,12 @@ use std::{iter::repeat, ops::Range};
 use smallvec::SmallVec;
 
 use crate::{
-    coordinator::quorum::{ReadOutcome, ReadTally},
-    operation::{Failure, OperationReply, ReadReply},
+    coordinator::{
+        exchange::readers::ReaderWait,
+        quorum::{ReadOutcome, ReadTally},
+    },
+    operation::{BATCH_KEYS_MAX, Failure, OperationReply, ReadReply},
+    ring::slot::Configuration,
 };
 
 /// The index of a key in its batch, and the position of an owner of the key.
@@ -17,6 +21,10 @@ pub(in crate::coordinator) type Place = (u8, u8);
 pub(in crate::coordinator) struct ReadBatch {
     /// The tally of each read, with its current outcome.
     pub(in crate::coordinator) reads: Vec<(ReadTally, ReadOutcome)>,
+    /// For each read, the key's position in the store, and the index of its configuration.
+    pub(super) keys: SmallVec<(u64, u8), BATCH_KEYS_MAX>,
+    pub(in crate::coordinator) configurations: SmallVec<Configuration, 6>,
+    pub(super) reader_wait: ReaderWait,
     /// Number of reads that wait for answers.
     pub(in crate::coordinator) open: usize,
     /// Number of reads that must ask further owners.
@@ -37,6 +45,9 @@ impl ReadBatch {
     pub(in crate::coordinator) fn with_capacity(reads: usize) -> Self {
         Self {
             reads: Vec::with_capacity(reads),
+            keys: SmallVec::new(),
+            configurations: SmallVec::new(),
+            reader_wait: ReaderWait::None,
             open: 0,
             wanting: 0,
             hedge_due: false,
@@ -49,7 +60,13 @@ impl ReadBatch {
 
     /// Adds a read that has asked as many owners as it requires, and has no answer yet.
     #[inline]
-    pub(in crate::coordinator) fn push(&mut self, tally: ReadTally) {
+    pub(in crate::coordinator) fn push(
+        &mut self,
+        tally: ReadTally,
+        position: u64,
+        configuration: u8,
+    ) {
+        self.keys.push((position, configuration));
         debug_assert_eq!(tally.outcome(), ReadOutcome::Open);
         self.open += 1;
         self.reads.push((tally, ReadOutcome::Open));
@@ -63,10 +80,10 @@ impl ReadBatch {
         (self.operations.len() - 1) as u8
     }
 
-    /// Whether the batch has read this node's copies, and at most one peer's, each with one operation for all keys.
+    /// Whether the batch has read this node's copies, and those of peers, each with one operation for all keys.
     pub(in crate::coordinator) fn has_one_operation_per_owner(&self) -> bool {
         let operations = self.operations.len();
-        self.has_own_copies && operations <= 2 && self.places.len() == operations * self.reads.len()
+        self.has_own_copies && self.places.len() == operations * self.reads.len()
     }
 
     /// Records the answer to an operation. If it has no answer for a key, the key's read counts the link as broken.
@@ -131,6 +148,7 @@ impl ReadBatch {
         };
         let before = count(std::mem::replace(outcome, tally.outcome()));
         let after = count(*outcome);
+        self.reader_wait = self.reader_wait.max(ReaderWait::of_read(tally, *outcome));
         self.open = self.open + after.0 - before.0;
         self.wanting = self.wanting + after.1 - before.1;
     }

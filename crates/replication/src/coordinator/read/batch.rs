@@ -1,6 +1,8 @@
 //! Batches of reads. Each key has the tally of a single read, so the same rules decide which owners to ask, when to hedge,
 //! and which answers suffice.
 
+use std::borrow::Cow;
+
 use smallvec::SmallVec;
 
 use crate::{
@@ -15,8 +17,8 @@ use crate::{
         placement::Placement,
         quorum::{QuorumRequirement, ReadOutcome, ReadTally},
         read::{
-            ReadCoordinator, ReadSummary, at_deadline, first_requests, first_tally, hedge,
-            owner_reads::OwnerReads,
+            ReadCoordinator, ReadSummary, at_deadline, first_round::FirstRound, hedge,
+            local::Confirmation, owner_reads::OwnerReads,
         },
         request::{CommandResult, Detail, PROMPT_RECORD, RequestError, RequestOptions},
     },
@@ -72,6 +74,8 @@ struct Plan {
     id: SlotConfiguration,
     requirement: QuorumRequirement,
     preference: Preference,
+    first: FirstRound,
+    confirmation: Option<Confirmation>,
 }
 
 /// The plans of a batch, and for each key its slot and the index of its plan.
@@ -107,7 +111,7 @@ impl ReadCoordinator {
         } else {
             PROMPT_RECORD
         };
-        let results = self.read_together(keys, projection, options).await;
+        let results = self.read_for_clients(keys, projection, options).await;
         let (mut hits, mut misses) = (0, 0);
         for (key, result) in keys.iter().zip(&results) {
             let Some(result) = result else { continue };
@@ -133,6 +137,55 @@ impl ReadCoordinator {
                 .get(Lookup::Miss)
                 .inc_by(misses);
         }
+        results
+    }
+
+    /// Answers keys from this node's copies if possible, and reads the others together.
+    async fn read_for_clients(
+        &self,
+        keys: &[Key],
+        projection: Projection,
+        options: RequestOptions,
+    ) -> Vec<BatchedRead> {
+        let (mut results, mut causes) = (Vec::new(), SmallVec::<_, BATCH_KEYS_MAX>::new());
+        if options.may_be_local() && self.context.reader.readable().is_some() {
+            self.context.prefetch(keys.iter());
+            let read = |key| {
+                self.read_locally(key, projection, options, false)
+                    .map_err(|it| causes.push(it))
+            };
+            results.extend(keys.iter().map(read).map(|it| it.ok().map(Ok)));
+            self.count_local((keys.len() - causes.len()) as u64);
+        } else {
+            let snapshot = self.context.map.snapshot.load();
+            causes.extend(
+                keys.iter()
+                    .map(|it| self.cause_without_permit(&snapshot, it, options)),
+            );
+        }
+        let others = match causes.len() {
+            0 => return results,
+            all if all == keys.len() => Cow::Borrowed(keys),
+            _ => keys
+                .iter()
+                .zip(&results)
+                .filter(|it| it.1.is_none())
+                .map(|it| it.0.clone())
+                .collect(),
+        };
+        let answers = self.read_together(&others, projection, options).await;
+        for (cause, answer) in causes.into_iter().zip(&answers) {
+            if let (Some(cause), Some(answer)) = (cause, answer) {
+                self.count_read(cause, answer.as_ref().ok());
+            }
+        }
+        if others.len() == keys.len() {
+            return answers;
+        }
+        let missing = results.iter_mut().filter(|it| it.is_none());
+        missing
+            .zip(answers)
+            .for_each(|(result, answer)| *result = answer);
         results
     }
 
@@ -171,10 +224,11 @@ impl ReadCoordinator {
         loop {
             let is_expired = handle.wait().await == WakeReason::Expired;
             if let Some(tallies) = self.continue_reads(&handle, query, &plans, is_expired)? {
-                let mut results = self.results_of(query, tallies.reads, &plans);
-                if query.options.detail == Detail::WithTransactions
+                let is_simultaneous = query.options.detail == Detail::WithTransactions
                     && tallies.has_one_operation_per_owner
-                {
+                    && tallies.reads.iter().all(|it| it.0.is_unanimous());
+                let mut results = self.results_of(query, tallies.reads, &plans);
+                if is_simultaneous {
                     self.note_simultaneous(query.keys, &mut results);
                 }
                 return Ok(results);
@@ -183,7 +237,7 @@ impl ReadCoordinator {
     }
 
     /// Sets [`CommandResult::is_simultaneous`] if this node's copies have the versions of all results. They had them before the
-    /// peer's read too, so a quorum had them at that instant.
+    /// peers' reads too, so a quorum and all readers had them when the last peer read.
     fn note_simultaneous(&self, keys: &[Key], results: &mut [BatchedRead]) {
         let now_millis = self.context.now_millis();
         let done = || results.iter().flatten().flatten();
@@ -213,6 +267,11 @@ impl ReadCoordinator {
         let snapshot = self.context.map.snapshot.load();
         snapshot.prefetch_owners(query.keys.iter().map(|key| snapshot.slot(key)));
         plans.reserve(PLANS_USUAL);
+        let evidence = query
+            .options
+            .wants_local()
+            .then(|| self.begin_evidence(dispatch.now))
+            .flatten();
         for key in query.keys {
             let slot = snapshot.slot(key);
             let (id, configuration) = snapshot.identified_configuration(slot)?;
@@ -235,12 +294,25 @@ impl ReadCoordinator {
             if preference.reachable < requirement.least {
                 return None;
             }
-            dispatch.address(&placement, preference.first(requirement.required));
+            let confirmation = evidence
+                .as_ref()
+                .and_then(|it| it.confirmation(&placement, self.context.own));
+            let first = self.first_round(
+                &placement,
+                &preference,
+                requirement,
+                query.options,
+                confirmation,
+                false,
+            );
+            dispatch.address(&placement, first.positions());
             plans.push(Plan {
                 placement,
                 id,
                 requirement,
                 preference,
+                first,
+                confirmation,
             });
         }
         Some(())
@@ -258,11 +330,21 @@ impl ReadCoordinator {
             .ok_or(Unanswered::NotSent)?;
         let mut batch = Box::new(ReadBatch::with_capacity(keys.len()));
         let mut reads = OwnerReads::new(keys.len(), query.avoids_transactions);
-        for index in 0..keys.len() {
-            let (_, plan) = plans.of_key(index);
-            let first = plan.preference.first(plan.requirement.required);
-            batch.push(first_tally(plan.requirement, first, query.projection));
-            for (position, projection) in first_requests(first, query.projection) {
+        (batch.configurations).extend(
+            plans
+                .plans
+                .iter()
+                .map(|it| it.placement.configuration.clone()),
+        );
+        for (index, key) in keys.iter().enumerate() {
+            let (slot, plan) = plans.of_key(index);
+            let tally = plan.first.tally(plan.requirement, query.projection);
+            batch.push(
+                tally,
+                store::Store::place_in(slot, key),
+                plans.of_keys[index].1,
+            );
+            for (position, projection) in plan.first.requests(query.projection) {
                 self.ask(&mut reads, query, plans, index, position, projection);
             }
         }
@@ -271,7 +353,7 @@ impl ReadCoordinator {
             return Err(Unanswered::NearTransaction);
         }
         let late_after = plans.plans.iter().flat_map(|plan| {
-            let first = plan.preference.first(plan.requirement.required);
+            let first = plan.first.positions();
             first.iter().map(|it| plan.preference.late_after(*it))
         });
         let hedge_delay = (self.hedge_after.get()).map(|max| hedge::delay(late_after, max));
@@ -311,7 +393,9 @@ impl ReadCoordinator {
                 false => projection,
             },
         };
-        reads.add(owner, (index as u8, position), read);
+        let accepts_local =
+            plan.first.accepts_local && plan.first.positions().first() == Some(&position);
+        reads.add(owner, (index as u8, position), read, accepts_local);
     }
 
     /// Returns the tallies if no read waits any more. Otherwise asks further owners for the reads whose owners have failed or
@@ -397,7 +481,18 @@ impl ReadCoordinator {
             query.options.detail == Detail::WithTransactions && !query.avoids_transactions;
         let result_of = |(index, (tally, outcome)): (usize, &mut (ReadTally, ReadOutcome))| {
             let replies = match outcome {
-                ReadOutcome::Answered => ReadSummary::take(tally),
+                ReadOutcome::Answered => {
+                    let (slot, plan) = plans.of_key(index);
+                    if let Some(confirmation) = plan.confirmation
+                        && let Some(version) = confirmation.version_in(tally)
+                    {
+                        let position = store::Store::place_in(slot, &query.keys[index]);
+                        self.context
+                            .store
+                            .make_clean(position, version, confirmation.as_of);
+                    }
+                    ReadSummary::take(tally)
+                }
                 ReadOutcome::Reconfigured | ReadOutcome::Hopeless => return None,
                 ReadOutcome::Open | ReadOutcome::QueryMore { .. } => match at_deadline(tally) {
                     Ok(replies) => replies,

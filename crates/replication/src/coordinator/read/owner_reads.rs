@@ -24,6 +24,8 @@ pub(super) struct OwnerReads {
 
 struct Group {
     owner: NodeId,
+    /// Whether one of the reads accepts a local answer of this owner.
+    accepts_local: bool,
     reads: Vec<KeyRead>,
     places: SmallVec<Place, BATCH_KEYS_MAX>,
 }
@@ -38,17 +40,19 @@ impl OwnerReads {
     }
 
     #[inline]
-    pub(super) fn add(&mut self, owner: NodeId, place: Place, read: KeyRead) {
+    pub(super) fn add(&mut self, owner: NodeId, place: Place, read: KeyRead, accepts_local: bool) {
         let index = self.groups.iter().position(|it| it.owner == owner);
         let index = index.unwrap_or_else(|| {
             self.groups.push(Group {
                 owner,
+                accepts_local: false,
                 reads: Vec::with_capacity(group_capacity(self.capacity, self.groups.len())),
                 places: SmallVec::new(),
             });
             self.groups.len() - 1
         });
         let group = &mut self.groups[index];
+        group.accepts_local |= accepts_local;
         group.reads.push(read);
         group.places.push(place);
     }
@@ -63,7 +67,13 @@ impl OwnerReads {
             if !(is_own || reads.len() > 1 && key_bytes() <= KEYS_BYTES_MAX) {
                 for (read, place) in reads.into_iter().zip(&group.places) {
                     let number = batch.add_operation(&[*place]);
-                    let operation = single(dispatch, number, read, self.avoids_transactions);
+                    let operation = single(
+                        dispatch,
+                        number,
+                        read,
+                        self.avoids_transactions,
+                        group.accepts_local,
+                    );
                     dispatch.add(owner, true, operation);
                 }
                 continue;
@@ -73,6 +83,7 @@ impl OwnerReads {
             let kind = Kind::Reads {
                 reads,
                 avoids_transactions: self.avoids_transactions,
+                accepts_local: group.accepts_local,
             };
             let operation = dispatch.operation(number, slot, configuration, kind);
             let reply = is_own.then(|| context.transport.execute_own(&operation, now));
@@ -93,6 +104,7 @@ fn single(
     number: u8,
     read: KeyRead,
     avoids_transactions: bool,
+    accepts_local: bool,
 ) -> Operation {
     let kind = Kind::Read {
         key: read.key,
@@ -100,6 +112,7 @@ fn single(
         is_explained: false,
         is_peek: false,
         avoids_transactions,
+        accepts_local,
         ballot: None,
         function: None,
         lease: None,

@@ -109,6 +109,7 @@ impl ReadCoordinator {
             is_explained: false,
             is_peek: options.detail.is_peek(),
             avoids_transactions: false,
+            accepts_local: false,
             ballot: None,
             wants_receipts: false,
             function: None,

@@ -60,14 +60,9 @@ impl DistributedTransaction<'_> {
             true => Op::Update,
             false => Op::Get,
         };
-        let changed = keys
-            .iter()
-            .filter(|it| coordinator.context.map.backlog.is_kept() && it.change.is_some());
-        let changed = Vec::from_iter(changed.map(|it| it.key.clone()));
         let result = self.commit_keys(keys).await;
         match &result {
             Ok(()) => {
-                self.note_written(changed);
                 coordinator.context.count_ended(op, Ok(false), began);
             }
             Err(setback) => self.count_setback(op, setback, began),
@@ -98,20 +93,6 @@ impl DistributedTransaction<'_> {
         });
         self.rewritten = rewritten.collect();
         Ok(())
-    }
-
-    /// Passes the changed keys of a commit to the backlog.
-    pub(super) fn note_written(&self, changed: Vec<Key>) {
-        if !changed.is_empty() {
-            let versions = std::collections::HashMap::<_, _>::from_iter(
-                self.rewritten.iter().map(|it| (&it.key, it.after)),
-            );
-            changed.iter().for_each(|key| {
-                self.coordinator
-                    .context
-                    .note_written(key, versions.get(key).copied())
-            });
-        }
     }
 
     pub(super) fn check_logs(&self, keys: &[TransactionKey]) -> Result<(), Setback> {

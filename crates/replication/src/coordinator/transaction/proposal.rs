@@ -337,7 +337,7 @@ impl DistributedTransaction<'_> {
         self.leased.clear();
     }
 
-    /// Sends the proposal to the peers, and waits for one acceptance. `placement` is that of the first key.
+    /// Sends the proposal to the peers, and waits for one acceptance, and for that of each named reader. `placement` is that of the first key.
     async fn ask_peers(
         &self,
         proposal: &Arc<TransactionProposal>,
@@ -361,6 +361,8 @@ impl DistributedTransaction<'_> {
             setback: Setback::Failed(it.into()),
             may_be_stored: false,
         })?;
+        let readers = coordinator.context.grantor.readers_of(placement.slot);
+        handle.write(|write| write.tally.require_acceptance(readers));
         let peers = (0u8..)
             .zip(placement.configuration.owners())
             .filter(|it| it.1.node_id != coordinator.context.own);

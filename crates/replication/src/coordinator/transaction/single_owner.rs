@@ -22,10 +22,12 @@ impl SingleOwner<'_> {
         if !self.may_read(key) {
             return None;
         }
-        let (version, hit, mark) = match context
-            .store
-            .read(key, context.hybrid.now(wall_millis).millis())
-        {
+        let now_millis = context.hybrid.now(wall_millis).millis();
+        let found = match self.readable {
+            Some(_) => context.store.read_clean(key, now_millis, true).ok()?,
+            None => context.store.read(key, now_millis),
+        };
+        let (version, hit, mark) = match found {
             Lookup::Hit(record) if record.value().is_some_and(is_envelope) => return None,
             Lookup::Hit(record) => (Some(record.version), context.hit(record, wall_millis), None),
             Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
@@ -80,16 +82,14 @@ impl SingleOwner<'_> {
         holder: Option<Version>,
     ) -> Result<Version, NotCommitted> {
         let used = keys.iter().filter(|it| it.dependency != Dependency::None);
+        if self.readable.is_some() {
+            return self
+                .confirm_local_reads(used)
+                .ok_or(NotCommitted::NeedsRounds);
+        }
         let local = used.map(|it| {
             let change = it.change.as_ref();
-            let is_whole = || {
-                !it.observed
-                    .version
-                    .is_some_and(|it| self.may_be_partial(it))
-            };
-            let is_local =
-                self.owns(&it.key) || change.is_none() && self.may_read(&it.key) && is_whole();
-            (is_local && it.observed.promise.is_none()).then(|| LocalKey {
+            (self.owns(&it.key) && it.observed.promise.is_none()).then(|| LocalKey {
                 key: &it.key,
                 newest: Some(it.observed.version),
                 change: change.map(|change| change.content.as_ref()),
@@ -104,5 +104,23 @@ impl SingleOwner<'_> {
             .store
             .commit(&local, version, holder)
             .map(|()| version)
+    }
+
+    /// Checks that keys are unchanged and clean at one instant, and returns the present hybrid time.
+    fn confirm_local_reads<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k TransactionKey> + Clone,
+    ) -> Option<Version> {
+        keys.clone().all(|it| it.change.is_none()).then_some(())?;
+        let now = self.context.hybrid.now(self.wall_millis());
+        let versions = keys.clone().map(|it| (&it.key, it.observed.version));
+        self.context
+            .store
+            .check_clean(versions, now.millis())
+            .ok()?;
+        self.has_permits().then(|| {
+            keys.for_each(|_| self.count_local_read());
+            Version::new(now, 0)
+        })
     }
 }

@@ -100,8 +100,6 @@ impl DistributedTransaction<'_> {
     /// [`Setback`]
     pub async fn commit_staged(&mut self, staged: Staged) -> Result<(), Setback> {
         let (context, keys) = (&self.coordinator.context, staged.keys);
-        let written = (keys.changed.iter()).filter(|_| context.map.backlog.is_kept());
-        let written = Vec::from_iter(written.map(|it| it.key.clone()));
         self.enter("transaction.validate");
         let validated = self.validate(&keys.changed, &keys.read).await;
         let decision = validated.map(|()| staged.decision);
@@ -111,7 +109,6 @@ impl DistributedTransaction<'_> {
         match &result {
             Ok(()) => {
                 self.leased = keys.unused;
-                self.note_written(written);
                 context.count_ended(Op::Update, Ok(false), staged.began);
             }
             Err(setback) => self.count_setback(Op::Update, setback, staged.began),

@@ -108,15 +108,11 @@ impl UpdateCoordinator {
             taken,
         );
         let now_millis = self.context.now_millis();
-        let results = Vec::from_iter(
+        Vec::from_iter(
             outcomes
                 .into_iter()
                 .map(|it| Ok(Self::done_at(it?, now_millis))),
-        );
-        keys.iter()
-            .zip(&results)
-            .for_each(|(key, result)| self.context.note_result(key, result));
-        results
+        )
     }
 
     /// Like [`Self::update_batch`], but the updates do not count as requests.

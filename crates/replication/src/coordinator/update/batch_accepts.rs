@@ -54,12 +54,14 @@ impl UpdateCoordinator {
         let Some(handle) = self.begin_accepts(accepts, is_chain, options) else {
             return Vec::new();
         };
+        let mut report = self.context.batch_report(&handle);
         loop {
             if handle.wait().await == WakeReason::Expired {
                 Box::pin(self.context.await_late_replies(&handle, options)).await;
             }
             let mut own = None;
             let results = handle.write_batch(|batch| {
+                report.hold_chain(batch);
                 batch.release(|index, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
                         let deadline = self.context.own_copy_deadline(options);
@@ -145,7 +147,10 @@ impl UpdateCoordinator {
         let handle = self
             .context
             .in_flight
-            .begin(Exchange::WriteBatch(WriteBatch::new(writes)), schedule)
+            .begin(
+                Exchange::WriteBatch(WriteBatch::new(writes, is_chain)),
+                schedule,
+            )
             .ok()?;
         dispatch.send(&handle);
         Some(handle)

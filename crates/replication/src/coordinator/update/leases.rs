@@ -53,6 +53,7 @@ impl UpdateCoordinator {
                 projection: Projection::Version,
                 is_explained: false,
                 is_peek: false,
+                accepts_local: false,
                 avoids_transactions: false,
                 ballot: None,
                 wants_receipts: false,

@@ -403,6 +403,7 @@ impl UpdateCoordinator {
             mark_millis: 0,
             is_near_transaction: false,
             is_simultaneous: false,
+            is_local: false,
             hit: outcome.before.map(|value| Hit {
                 value,
                 expires_in,

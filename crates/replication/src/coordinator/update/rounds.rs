@@ -19,12 +19,12 @@ use crate::{
     coordinator::{
         context::{RequestAttempt, preference::Preference, recorder::Recorder},
         exchange::{
-            Exchange, ReadExchange,
+            ReadExchange,
             pending::{Schedule, WakeReason},
         },
         explanation::Purpose,
         placement::Placement,
-        quorum::{OnNewer, QuorumRequirement, ReadOutcome, ReadTally, WriteOutcome},
+        quorum::{OnNewer, QuorumRequirement, ReadOutcome, ReadTally, ReaderRule, WriteOutcome},
         read::{ReadPlan, ReadSummary, SettlePolicy},
         request::{
             CommandResult, Consistency, OUT_OF_MEMORY, PROMPT_RECORD, RequestError, RequestOptions,
@@ -528,16 +528,18 @@ impl UpdateCoordinator {
                 tally.stall(position);
             }
         }
-        let exchange = Exchange::Read(Box::new(ReadExchange {
-            tally,
-            hedge_due: false,
-            receipts: None,
-            requests: (attempt.recorder).begin_exchange(
-                attempt,
-                Purpose::Prepare,
-                0..requirement.owners,
-            ),
-        }));
+        let write_quorum = self
+            .context
+            .policy
+            .quorum_of(requirement.owners, self.context.policy.write_quorum);
+        tally.set_reader_rule(match (attempt.ballot, attempt.lease) {
+            (None, _) => ReaderRule::Read { write_quorum },
+            (Some(_), Some(lease)) if lease.locks => ReaderRule::Lock { write_quorum },
+            (Some(_), _) => ReaderRule::Ignore,
+        });
+        let requests =
+            (attempt.recorder).begin_exchange(attempt, Purpose::Prepare, 0..requirement.owners);
+        let exchange = ReadExchange::boxed(tally, attempt.key, attempt.placement, requests);
         let now = self.context.clock.now();
         let peer_health = |peer| self.context.transport.peer_health(peer, now.monotonic);
         let preference = Preference::new(attempt.placement, self.context.own, peer_health);

@@ -21,7 +21,9 @@ use crate::{
         },
         placement::Placement,
         quorum::{OnNewer, QuorumRequirement, WriteOutcome},
-        request::{CommandResult, Consistency, RequestError, RequestOptions, Ttl, Unavailable},
+        request::{
+            CommandResult, Consistency, Detail, RequestError, RequestOptions, Ttl, Unavailable,
+        },
         write::{
             WriteCoordinator,
             once::{PlainWrite, Progress, Step},
@@ -206,7 +208,7 @@ impl WriteCoordinator {
             }
         };
         if attempts.len() == sets.len() && attempts.iter().all(FirstAttempt::is_done) {
-            return self.end_done(sets, attempts, options);
+            return self.end_done(attempts, options);
         }
         // A Set that was not sent needs its own admission.
         drop(permit);
@@ -228,7 +230,6 @@ impl WriteCoordinator {
     /// Returns the results of Sets whose first attempts have all succeeded, and records their metrics.
     fn end_done(
         &self,
-        sets: &[Set],
         attempts: Vec<FirstAttempt>,
         options: RequestOptions,
     ) -> Vec<Result<CommandResult, RequestError>> {
@@ -243,11 +244,7 @@ impl WriteCoordinator {
             FirstAttempt::Ended(result) => Some(result),
             FirstAttempt::Continued(_) | FirstAttempt::Retry { .. } => None,
         });
-        let results = Vec::from_iter(ended);
-        sets.iter()
-            .zip(&results)
-            .for_each(|(set, result)| self.context.note_result(&set.key, result));
-        results
+        ended.collect()
     }
 
     /// Advances the clock past the versions of the keys that this node cannot propose. Returns the Sets for which that has
@@ -271,6 +268,8 @@ impl WriteCoordinator {
         }
         let options = RequestOptions {
             consistency: Consistency::Quorum,
+            detail: Detail::BeforeWrite,
+            accepts_local: false,
             ..options
         };
         let results = Box::pin(
@@ -296,6 +295,7 @@ impl WriteCoordinator {
         is_plain: bool,
         options: RequestOptions,
     ) -> Vec<FirstAttempt> {
+        let mut report = self.context.batch_report(handle);
         loop {
             let (mut woken, mut own) = (handle.wait().await, None);
             if woken == WakeReason::Expired {
@@ -303,6 +303,7 @@ impl WriteCoordinator {
             }
             let attempts = handle.write_batch(|batch| {
                 let count = batch.writes.len();
+                report.hold_chain(batch);
                 batch.release(|_, place, write| {
                     let dispatch = own.get_or_insert_with(|| {
                         Dispatch::new(
@@ -399,7 +400,6 @@ impl WriteCoordinator {
             }
         };
         self.context.count(Op::Set, &result, options);
-        self.context.note_result(&set.key, &result);
         result
     }
 
@@ -466,7 +466,7 @@ impl WriteCoordinator {
             let mut origin = on_newer.origin();
             if let (Some(pending), Some(last)) = (&mut chain, writes.last()) {
                 if !can_share_chain(&last.configuration, configuration)
-                    || !pending.add(&last.key, last.record.version)
+                    || !pending.add(&last.key, last.record.version, &set.key)
                 {
                     break;
                 }
@@ -509,7 +509,7 @@ impl WriteCoordinator {
                 requests: None,
             });
         }
-        let exchange = Exchange::WriteBatch(WriteBatch::new(writes));
+        let exchange = Exchange::WriteBatch(WriteBatch::new(writes, chain.is_some()));
         let schedule = Schedule {
             deadline: options.deadline,
             hedge_at: read.map(|_| dispatch.now.monotonic + BATCH_PATIENCE),

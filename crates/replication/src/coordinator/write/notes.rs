@@ -7,7 +7,7 @@ use crate::{
     coordinator::{
         RequestError, RequestOptions,
         context::recorder::Recorder,
-        exchange::{Exchange, ReadExchange, pending::Schedule},
+        exchange::{ReadExchange, pending::Schedule},
         placement::Placement,
         quorum::{OwnerAnswer, OwnerSet, QuorumRequirement, QuorumRule, ReadTally},
         request::UNKNOWN,
@@ -97,12 +97,7 @@ impl WriteCoordinator {
             rule: QuorumRule::AnyOwner,
         });
         tally.ask(0);
-        let exchange = Exchange::Read(Box::new(ReadExchange {
-            tally,
-            hedge_due: false,
-            receipts: None,
-            requests: None,
-        }));
+        let exchange = ReadExchange::boxed(tally, &query.key, placement, None);
         let handle = self
             .context
             .in_flight

@@ -57,16 +57,14 @@ fn operation(token: u64, key_bytes: usize) -> Operation {
             function: None,
             lease: None,
             wants_receipts: false,
+            accepts_local: false,
         },
     }
 }
 
 const DONE: OperationReply = OperationReply::Write(WriteReply::Stored {
     replaced: false,
-    vote: Vote {
-        is_full: true,
-        carry: None,
-    },
+    vote: Vote::FULL,
 });
 
 fn up() -> (Link, u64) {

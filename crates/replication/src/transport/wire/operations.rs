@@ -14,7 +14,8 @@ use shard_cache_proto::peer;
 use smallvec::SmallVec;
 
 use super::{
-    Malformed, budget_micros, decode_record, encode_record, expected, proposals, receipts, updates,
+    Malformed, budget_micros, decode_record, encode_record, expected, permits, proposals, receipts,
+    updates,
 };
 use crate::{
     clock::Monotonic,
@@ -45,6 +46,11 @@ const BASED_WRITE: u8 = 15;
 const TRANSACTION_PROPOSAL: u8 = 16;
 const LOCK: u8 = 17;
 const SEQUENCE: u8 = 18;
+const PERMIT: u8 = 19;
+/// The bits of `Batch.flags`.
+const ACCEPTS_TREES: u8 = 1;
+const KNOWS_READERS: u8 = 2;
+const HAS_READERS: u8 = 4;
 /// The tag of a field with a higher number has a second byte.
 const SHORT_TAG_MAX: u8 = 15;
 /// Values of `Write.rule`.
@@ -66,6 +72,10 @@ pub struct ReceivedBatch {
     pub clock: u64,
     /// The sender has no open write below this version.
     pub confirmed: Option<Version>,
+    /// Whether the sender informs the readers that answers name. Release 1.0.0 does not.
+    pub knows_readers: bool,
+    /// Whether the sender has given a permit that still runs.
+    pub has_readers: bool,
     /// The operations in the order of the batch. Each has a token, which the sender uses to match the answer to it.
     pub operations: Vec<(u64, Result<Operation, Malformed>)>,
 }
@@ -89,11 +99,13 @@ fn read_fields(frame: &Bytes, now: Monotonic) -> Result<ReceivedBatch, Malformed
         let operation = read_operation(operation, now)?;
         operations.push((operation.token, Ok(operation)));
     }
-    let _accepts_trees = fields.varint(5)?;
+    let flags = fields.varint(5)? as u8;
     let confirmed = confirmation(fields.fixed(6)?, fields.fixed(7)?);
     fields.end()?;
     Ok(ReceivedBatch {
         confirmed,
+        knows_readers: flags & KNOWS_READERS != 0,
+        has_readers: flags & HAS_READERS != 0,
         receiver,
         clock,
         operations,
@@ -111,16 +123,19 @@ pub fn decode_batch(batch: peer::Batch, now: Monotonic) -> ReceivedBatch {
         receiver: batch.receiver,
         clock: batch.clock,
         confirmed: confirmation(batch.confirmed_stamp, batch.confirmed_writer),
+        knows_readers: batch.flags as u8 & KNOWS_READERS != 0,
+        has_readers: batch.flags as u8 & HAS_READERS != 0,
         operations: operations.collect(),
     }
 }
 
-/// Ends an encoded batch with `accepts_trees`. Without this field, release 1.0.0 flattens the trees in its replies.
-pub fn put_accepts_trees(out: &mut BytesMut) {
-    out.put_slice(&[5 << 3 | VARINT, 1]);
+/// Appends `flags` after the operations of an encoded batch.
+pub fn put_flags(has_readers: bool, out: &mut BytesMut) {
+    let flags = ACCEPTS_TREES | KNOWS_READERS | (HAS_READERS * u8::from(has_readers));
+    out.put_slice(&[5 << 3 | VARINT, flags]);
 }
 
-/// Appends the fields that follow `accepts_trees`.
+/// Appends the fields that follow `flags`.
 pub fn put_confirmation(confirmed: Version, out: &mut BytesMut) {
     out.put_u8(6 << 3 | FIXED);
     out.put_u64_le(confirmed.stamp.raw());
@@ -153,6 +168,7 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             is_explained,
             is_peek,
             avoids_transactions,
+            accepts_local,
             ballot,
             wants_receipts,
             function,
@@ -161,12 +177,13 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
             let mut end = read_options(projection, is_explained, ballot, lease.as_deref());
             let function = function.as_ref().map_or(&[][..], |function| function);
             end.length_unless_empty(8, function.len());
-            let mut last = Head::<24>::new();
+            let mut last = Head::<32>::new();
             last.varint(9, u64::from(is_peek));
             last.varint(10, lease.as_ref().map_or(0, |it| it.holder.millis.into()));
             last.varint(11, u64::from(avoids_transactions));
             last.varint(12, u64::from(wants_receipts));
             last.fixed(13, lease.as_ref().map_or(0, |it| it.holder.waiting_since));
+            last.varint(14, u64::from(accepts_local));
             let kind = if lease.is_some_and(|it| it.locks) {
                 LOCK
             } else {
@@ -177,7 +194,9 @@ pub fn put_operation(operation: Operation, now: Monotonic, out: &mut BytesMut) {
         Kind::Reads {
             reads,
             avoids_transactions,
-        } => encoder.put_reads(&reads, avoids_transactions),
+            accepts_local,
+        } => encoder.put_reads(&reads, avoids_transactions, accepts_local),
+        Kind::Permit(message) => encoder.put_message(PERMIT, &permits::encode(*message)),
         Kind::Updates(updates) => encoder.put_message(8, &updates::encode(*updates, now)),
         Kind::UpdateResults(updated) => encoder.put_message(9, &updates::encode_results(*updated)),
         Kind::NoteQuery(query) => encoder.put_message(NOTE_QUERY, &receipts::encode_query(&query)),
@@ -307,11 +326,14 @@ impl<'a> OperationEncoder<'a> {
     }
 
     #[inline]
-    fn put_reads(&mut self, reads: &[KeyRead], avoids_transactions: bool) {
+    fn put_reads(&mut self, reads: &[KeyRead], avoids_transactions: bool, accepts_local: bool) {
         let mut message = Vec::with_capacity(reads.len() * 2 * KEY_READ_BYTES);
         reads.iter().for_each(|it| put_key_read(it, &mut message));
         if avoids_transactions {
             message.put_slice(&[2 << 3 | VARINT, 1]);
+        }
+        if accepts_local {
+            message.put_slice(&[3 << 3 | VARINT, 1]);
         }
         self.begin(READS, message.len());
         self.out.put_slice(&message);
@@ -527,6 +549,8 @@ fn read_operation(mut fields: Fields<'_>, now: Monotonic) -> Result<Operation, M
         read_read(read, true)?
     } else if let Some(sequence) = fields.message(SEQUENCE)? {
         Kind::Sequence(Box::new(proposals::decode_forward(sequence.decode()?)))
+    } else if let Some(message) = fields.message(PERMIT)? {
+        Kind::Permit(Box::new(permits::decode(message.decode()?)?))
     } else {
         return Err(Malformed::NoKind);
     };
@@ -618,6 +642,7 @@ fn read_read(mut fields: Fields<'_>, locks: bool) -> Result<Kind, Malformed> {
     let is_peek = fields.varint(9)? > 0;
     let (millis, avoids_transactions) = (fields.varint(10)? as u32, fields.varint(11)? > 0);
     let (wants_receipts, waiting_since) = (fields.varint(12)? > 0, fields.fixed(13)?);
+    let accepts_local = fields.varint(14)? > 0;
     fields.end()?;
     Ok(Kind::Read {
         key: Key::new(key),
@@ -625,6 +650,7 @@ fn read_read(mut fields: Fields<'_>, locks: bool) -> Result<Kind, Malformed> {
         is_explained: explain,
         is_peek,
         avoids_transactions,
+        accepts_local,
         ballot,
         wants_receipts,
         function,
@@ -660,11 +686,12 @@ fn read_reads(mut fields: Fields<'_>) -> Result<Kind, Malformed> {
         });
         read.end()?;
     }
-    let avoids_transactions = fields.varint(2)? > 0;
+    let (avoids_transactions, accepts_local) = (fields.varint(2)? > 0, fields.varint(3)? > 0);
     fields.end()?;
     Ok(Kind::Reads {
         reads,
         avoids_transactions,
+        accepts_local,
     })
 }
 

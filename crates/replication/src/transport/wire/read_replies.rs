@@ -5,31 +5,40 @@ use shard_cache_proto::peer;
 use super::{Malformed, decode_reply, encode_reply};
 use crate::{
     operation::{OperationReply, ReadReply, RecordReply},
+    quorum::OwnerSet,
     ring::slot::Vote,
     version::{Stamp, Version},
-};
-
-const FULL: Vote = Vote {
-    is_full: true,
-    carry: None,
 };
 
 pub(super) fn encode(replies: Vec<ReadReply>) -> peer::ReadReplies {
     let mut message = peer::ReadReplies {
         versions: Vec::with_capacity(2 * replies.len()),
-        others: Vec::new(),
+        ..Default::default()
     };
+    let mut named = Vec::new();
     for (index, reply) in (0..).zip(replies) {
         match reply {
             ReadReply::Holds {
                 held: RecordReply::Version(version),
-                vote: FULL,
-            } => message
-                .versions
-                .extend([version.stamp.raw(), version.writer]),
+                vote,
+            } if vote
+                == (Vote {
+                    readers: vote.readers,
+                    ..Vote::FULL
+                }) =>
+            {
+                if !vote.readers.is_empty() {
+                    named.resize(message.versions.len() / 2, 0);
+                    named.push(vote.readers.bits());
+                }
+                message
+                    .versions
+                    .extend([version.stamp.raw(), version.writer]);
+            }
             other => (message.others).push(encode_reply(index, OperationReply::Read(other))),
         }
     }
+    message.readers = named.into();
     message
 }
 
@@ -37,6 +46,7 @@ pub(super) fn decode(message: peer::ReadReplies) -> Result<Vec<ReadReply>, Malfo
     let (versions, _) = message.versions.as_chunks();
     let count = versions.len() + message.others.len();
     let (mut versions, mut others) = (versions.iter(), message.others.into_iter());
+    let mut named = message.readers.iter().copied().map(OwnerSet::from_bits);
     let mut replies = Vec::with_capacity(count);
     for index in 0..count as u64 {
         let is_other = (others.as_slice().first()).is_some_and(|it| it.token == index);
@@ -46,7 +56,10 @@ pub(super) fn decode(message: peer::ReadReplies) -> Result<Vec<ReadReply>, Malfo
             let [stamp, writer] = *versions.next().ok_or(Malformed::ReadReplies)?;
             replies.push(ReadReply::Holds {
                 held: RecordReply::Version(Version::new(Stamp::from_raw(stamp), writer)),
-                vote: FULL,
+                vote: Vote {
+                    readers: named.next().unwrap_or_default(),
+                    ..Vote::FULL
+                },
             });
         }
     }

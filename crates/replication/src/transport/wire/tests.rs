@@ -79,7 +79,8 @@ fn any_kind() -> impl Strategy<Value = Kind> {
         }),
         reads.prop_map(|(reads, avoids_transactions)| Kind::Reads {
             reads,
-            avoids_transactions
+            avoids_transactions,
+            accepts_local: false,
         }),
         read.prop_map(|(key, projection, is_explained, ballot)| Kind::Read {
             key,
@@ -99,6 +100,7 @@ fn any_kind() -> impl Strategy<Value = Kind> {
                 locks: !is_explained
             })),
             wants_receipts: false,
+            accepts_local: false,
         }),
     ]
 }
@@ -131,7 +133,7 @@ prop_compose! {
 
 fn any_vote() -> impl Strategy<Value = Vote> {
     let carry = (any_configuration(), 1..=u8::MAX).prop_map(|(of, cover)| Carry { of, cover });
-    (any::<bool>(), prop::option::of(carry)).prop_map(|(is_full, carry)| Vote { is_full, carry })
+    (any::<bool>(), prop::option::of(carry)).prop_map(|(is_full, carry)| Vote::of(is_full, carry))
 }
 
 fn any_absence() -> impl Strategy<Value = Absence> {
@@ -157,10 +159,7 @@ fn any_cause() -> impl Strategy<Value = Option<MissCause>> {
 fn any_reply() -> impl Strategy<Value = OperationReply> {
     let version = any_version().prop_map(|version| ReadReply::Holds {
         held: RecordReply::Version(version),
-        vote: Vote {
-            is_full: true,
-            carry: None,
-        },
+        vote: Vote::FULL,
     });
     let other = any_single_reply().prop_map(|reply| match reply.into_read() {
         ReadReply::Newer(_) => ReadReply::Failed(Failure::Leased),
@@ -332,6 +331,7 @@ fn read() -> Operation {
             function: None,
             lease: None,
             wants_receipts: false,
+            accepts_local: false,
         },
     }
 }
@@ -367,6 +367,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
             locks: false,
         })),
         wants_receipts: false,
+        accepts_local: false,
     };
     let write_kind = |substitute: Option<Substitute>| Kind::Write {
         key: key.clone(),
@@ -394,6 +395,7 @@ fn the_fields_of_operations_have_the_numbers_of_the_protocol() {
         avoids_transactions: true,
         function: Bytes::from_static(b"function"),
         wants_receipts: false,
+        accepts_local: false,
     };
     let wire_write = peer::Write {
         key: key.bytes().clone(),

@@ -44,7 +44,7 @@ impl UpdateCoordinator {
         let count = proposed.partition_point(|it| it.index < end);
         let links = accepts[..count].array_windows().take_while(|[last, next]| {
             can_share_chain(&last.placement.configuration, &next.placement.configuration)
-                && pending.add(&last.key, last.record.version)
+                && pending.add(&last.key, last.record.version, &next.key)
         });
         let count = count.min(links.count() + 1);
         self.withdraw_from(count, &mut proposed, &accepts, &mut end);

@@ -58,7 +58,7 @@ impl WriteCoordinator {
             self.context.note_request(&set.key, options.deadline);
         }
         if attempts.iter().all(FirstAttempt::is_done) {
-            return self.end_done(sets, attempts, options);
+            return self.end_done(attempts, options);
         }
         drop(permit);
         pending.allow_rounds(clock.monotonic());
