@@ -38,6 +38,7 @@ mod identity;
 mod import;
 mod keyspace;
 mod limits;
+mod local_reads;
 mod lost_owners;
 mod operator_commands;
 mod overload;
