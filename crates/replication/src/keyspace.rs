@@ -6,7 +6,6 @@
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
-//! - `writes`: follows and pauses the writes of clients while a transaction flushes.
 
 mod backup;
 mod copies;
@@ -18,7 +17,6 @@ mod scan;
 mod tally;
 #[cfg(test)]
 mod tests;
-mod writes;
 
 use std::sync::Arc;
 
@@ -27,7 +25,6 @@ use bytes::Bytes;
 pub use self::{
     backup::{BackupError, ChangedKeys, Cut},
     copies::Copies,
-    writes::{JournalGap, PausedWrites, WriteJournals},
 };
 use crate::{
     clock::Monotonic,

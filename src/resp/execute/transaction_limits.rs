@@ -31,9 +31,6 @@ pub(in crate::resp) const LOAD_TIME_FACTOR: u32 = 4;
 /// client then gets `Fault::Contended`, whose message repeats this time.
 pub(in crate::resp) const RETRY_TIME: Duration = Duration::from_secs(10);
 pub(in crate::resp) const ATTEMPTS_MIN: u32 = 8;
-/// A transaction that flushes looks this many times for keys that other clients have just created. If it finds some each time, it
-/// fails with `Fault::ContendedFlush`.
-pub(in crate::resp) const PHANTOM_ROUNDS_MAX: usize = 16;
 
 // Estimates of memory.
 

@@ -1,4 +1,4 @@
-//! A *journal* collects the keys that change on this node while a backup runs, or while a transaction flushes.
+//! A *journal* collects the keys that change on this node while a backup runs.
 
 use std::collections::BTreeSet;
 

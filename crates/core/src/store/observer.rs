@@ -128,7 +128,7 @@ impl Observer {
         result
     }
 
-    /// Afterwards, each value, tombstone, intent or lock is either visible to the next read, or adds its key to the journal.
+    /// Afterwards, each value, tombstone or intent is either visible to the next read, or adds its key to the journal.
     /// Expiries and evictions add no keys.
     pub fn begin_journal(&self, id: u64, now_millis: u64) {
         self.with_journals(|it| it.begin(id, now_millis));
@@ -143,9 +143,8 @@ impl Observer {
         self.with_journals(|it| it.end(id));
     }
 
-    /// Notes the lock or the intent of a transaction.
     #[inline]
-    pub(super) fn reserved(&self, key: &[u8], version: Version) {
+    pub(super) fn stored_intent(&self, key: &[u8], version: Version) {
         if self.recipients.load(SeqCst) & JOURNALS != 0 {
             self.add_to_journals(key, version);
         }

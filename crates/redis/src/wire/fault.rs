@@ -211,11 +211,6 @@ pub enum Fault {
         "MASTERDOWN shard-cache: contended, not applied (other clients have changed or leased its keys for 10 s)"
     )]
     Contended,
-    #[error(
-        "MASTERDOWN shard-cache: contended, not applied (other clients keep creating keys in the database that the transaction \
-         flushes)"
-    )]
-    ContendedFlush,
     #[error("WRONGPASS invalid username-password pair or user is disabled.")]
     WrongPassword,
 }

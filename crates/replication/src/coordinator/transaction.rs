@@ -5,7 +5,6 @@
 //!
 //! - `read`: reads and leases keys. `own_copies`: reads this node's copies instead, and confirms them later.
 //! - `commit`: locks the keys, stores intents, checks the other keys, and decides. `proposal`: combines the first steps.
-//! - `staged`: commits in steps, for a flush.
 //! - `changed`: a key that the transaction changes. `resolve`: replaces the intents by their values.
 //! - `key_rounds`: the rounds on one key.
 //! - `decisions`: the records that hold the outcomes. `intents`: resolves the intents of a failed coordinator.
@@ -23,7 +22,6 @@ mod read;
 mod resolve;
 pub(super) mod sequencer;
 mod single_owner;
-mod staged;
 
 use std::{
     convert::Infallible,
@@ -56,7 +54,7 @@ use crate::{
     workers::yield_to_ready_tasks,
 };
 
-pub use self::{own_copies::OwnCopies, staged::Staged};
+pub use self::own_copies::OwnCopies;
 
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;
@@ -210,8 +208,6 @@ pub struct DistributedTransaction<'a> {
     leased: Vec<Key>,
     /// Whether owners have rejected an intent for lack of memory.
     is_out_of_memory: bool,
-    /// See [`Self::wait_for_leases`].
-    waits_for_leases: bool,
     /// After a commit, the changed keys. After a conflict, the keys that the attempt has restored to their old values.
     pub rewritten: Vec<Rewritten>,
 }
@@ -274,7 +270,6 @@ impl TransactionCoordinator {
                 .map(|it| it.child("transaction", SpanKind::Internal)),
             leased: Vec::new(),
             is_out_of_memory: false,
-            waits_for_leases: false,
             rewritten: Vec::new(),
         }
     }
@@ -344,12 +339,6 @@ impl<'a> DistributedTransaction<'a> {
         let mut lease = self.lease;
         lease.holder.waiting_since = self.options.waiting_since.unwrap_or(self.id()).stamp.raw();
         lease
-    }
-
-    /// Makes further reads claim their keys, and wait briefly for the lease of another transaction. A flush needs this, because
-    /// each of its attempts finds the keys of other transactions in progress. The limit of the wait ends deadlocks.
-    pub fn wait_for_leases(&mut self) {
-        (self.lease, self.waits_for_leases) = (self.claiming_lease(), true);
     }
 
     pub fn release_leases(&mut self) {

@@ -74,7 +74,7 @@ impl Keyspace {
         self.context.replica.write_pause().may_delay(arrived)
     }
 
-    /// Waits until the pause of writes has ended.
+    /// Waits until the pause of a backup has ended.
     pub async fn await_resume(&self) {
         let pause = self.context.replica.write_pause();
         pause.await_end(&*self.context.clock).await;
@@ -242,10 +242,7 @@ impl Keyspace {
     }
 
     /// Fails unless each write quorum of each slot includes one of these members.
-    pub(super) fn check_coverage<T>(
-        &self,
-        members: &BTreeMap<RingMember, T>,
-    ) -> Result<(), Unavailable> {
+    fn check_coverage<T>(&self, members: &BTreeMap<RingMember, T>) -> Result<(), Unavailable> {
         let (snapshot, policy) = (self.context.map.snapshot.load(), self.coordinator.policy());
         let mut checked: &[RingMember] = &[];
         for slot in snapshot.slots() {
@@ -272,25 +269,6 @@ impl Keyspace {
         Ok(())
     }
 
-    pub(super) fn own_member(&self) -> RingMember {
-        RingMember {
-            node_id: self.context.own,
-            boot_id: BootId(self.context.boot.load(Acquire)),
-        }
-    }
-
-    pub(super) fn reachable_peers(&self) -> Vec<RingMember> {
-        let context = &self.context;
-        let mut peers = Vec::from_iter((context.view.borrow().present()).map(|it| RingMember {
-            node_id: it.node_id,
-            boot_id: it.boot_id,
-        }));
-        peers.retain(|it| {
-            it.node_id != context.own && context.transport.reach(it.node_id) != LinkState::Down
-        });
-        peers
-    }
-
     /// Asks this node and all reachable members, also those without slots, because their clients write too.
     async fn ask_members(
         &self,
@@ -302,12 +280,22 @@ impl Keyspace {
             slots: Vec::new(),
             subject: SurveyKind::Journal(id, step),
         };
-        let answers = self.reachable_peers().into_iter().map(|peer| {
+        let peers = Vec::from_iter((context.view.borrow().present()).map(|it| RingMember {
+            node_id: it.node_id,
+            boot_id: it.boot_id,
+        }));
+        let is_asked = |it: &RingMember| {
+            it.node_id != context.own && context.transport.reach(it.node_id) != LinkState::Down
+        };
+        let answers = peers.into_iter().filter(is_asked).map(|peer| {
             let answer = context.transport.survey(peer, survey());
             async move { (peer, answer.await.ok()) }
         });
         let answers = join_all(answers);
-        let own = self.own_member();
+        let own = RingMember {
+            node_id: context.own,
+            boot_id: BootId(context.boot.load(Acquire)),
+        };
         let result = context.replica.survey(&survey(), context.clock.now());
         answers
             .await

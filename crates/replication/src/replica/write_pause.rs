@@ -1,5 +1,5 @@
-//! The pause of writes at the end of a backup, or of a transaction that flushes. It delays new writes of this node's clients, and
-//! ends by itself. Both need it only to finish: their consistency does not depend on the pause.
+//! The pause of writes at the end of a backup. It delays new writes of this node's clients, and ends by itself. A backup
+//! needs it only to finish: its consistency does not depend on the pause.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::SeqCst},

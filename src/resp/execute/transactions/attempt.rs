@@ -2,7 +2,6 @@
 
 mod all_keys;
 mod kills;
-mod phantoms;
 mod reads;
 mod tracking;
 
@@ -18,7 +17,6 @@ use crate::{
     coordinator::transaction::{self, Locking, Need, TransactionOptions},
     event::Event,
     key::Key,
-    keyspace::PausedWrites,
     resp::{
         execute::{
             requests::Requests,
@@ -71,8 +69,6 @@ pub(super) struct GroupAttempt<'a> {
     tracked: Vec<TrackedRequest<'a>>,
     /// The node's number of kills when the attempt began.
     kills: u64,
-    /// Set while a flush pauses the writes of other clients.
-    pause: Option<PausedWrites>,
 }
 
 impl<'a> GroupAttempt<'a> {
@@ -92,7 +88,6 @@ impl<'a> GroupAttempt<'a> {
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
             kills: requests.route.port.busy_scripts.kills(),
-            pause: None,
         }
     }
 
@@ -134,7 +129,6 @@ impl<'a> GroupAttempt<'a> {
         let has_questions = group.first().has_questions();
         if has_questions {
             self.request_flush_markers(&mut state.workspace);
-            self.pause_for_repeated_flush();
         }
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
@@ -169,17 +163,9 @@ impl<'a> GroupAttempt<'a> {
         if has_questions {
             self.change_flush_markers(&mut state.workspace);
         }
-        let mut events = std::mem::take(&mut state.events);
-        let has_flushed = has_questions && Self::has_flushed(group, &results);
-        let reports_phantoms = has_flushed && group.first().caller.has_events;
-        let open = (!events.is_empty() || reports_phantoms)
-            .then(|| route.guard.notifications.begin_write());
-        if has_flushed {
-            let phantoms = Box::pin(self.commit_flush(state.workspace.take_keys(true))).await?;
-            events.extend(phantoms.into_iter().map(|key| (key, "del")));
-        } else {
-            self.commit(state).await?;
-        }
+        let events = std::mem::take(&mut state.events);
+        let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
+        self.commit(state).await?;
         if open.is_some() {
             self.publish(events);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use super::{Dependency, KeyChange, Observed, TransactionKey, key_rounds::Promise};
+use super::{Dependency, KeyChange, Observed, key_rounds::Promise};
 use crate::{
     coordinator::placement::Placement, intent::Content, key::Key, receipts::ReceiptList,
     store::Record, version::Version,
@@ -21,20 +21,6 @@ pub(super) struct Changed {
     pub(super) base: Option<Record>,
     /// The owners and the receipt list of the intent.
     pub(super) round: Option<(Placement, Option<Arc<ReceiptList>>)>,
-}
-
-impl From<TransactionKey> for Changed {
-    fn from(key: TransactionKey) -> Self {
-        Self {
-            key: key.key,
-            observed: key.observed,
-            dependency: key.dependency,
-            change: key.change,
-            intent: None,
-            base: None,
-            round: None,
-        }
-    }
 }
 
 impl Changed {

@@ -12,7 +12,6 @@ use super::{
     key_rounds::{Promise, Round},
 };
 use crate::{
-    clock::Monotonic,
     coordinator::{
         RequestError, Unavailable,
         request::PROMPT_RECORD,
@@ -25,29 +24,6 @@ use crate::{
     store::{NotCommitted, Record},
     telemetry::Op,
 };
-
-/// The keys of a transaction, by what its commit does with them.
-#[derive(Default)]
-pub(super) struct SortedKeys {
-    pub(super) changed: Vec<Changed>,
-    pub(super) read: Vec<(Key, Observed)>,
-    /// Keys that only have a lease.
-    pub(super) unused: Vec<Key>,
-}
-
-pub(super) fn sort_keys(keys: Vec<TransactionKey>) -> SortedKeys {
-    let mut sorted = SortedKeys::default();
-    for it in keys {
-        if it.change.is_some() || it.observed.promise.is_some() {
-            sorted.changed.push(it.into());
-        } else if it.dependency != Dependency::None {
-            sorted.read.push((it.key, it.observed));
-        } else if it.observed.is_leased {
-            sorted.unused.push(it.key);
-        }
-    }
-    sorted
-}
 
 impl DistributedTransaction<'_> {
     /// Stores all changes or none, if all keys are still as they were read. `keys` has each key that was read, once.
@@ -65,15 +41,10 @@ impl DistributedTransaction<'_> {
             Ok(()) => {
                 coordinator.context.count_ended(op, Ok(false), began);
             }
-            Err(setback) => self.count_setback(op, setback, began),
+            Err(Setback::Failed(error)) => coordinator.context.count_ended(op, Err(error), began),
+            Err(Setback::Leased | Setback::Conflict) => {}
         }
         result
-    }
-
-    pub(super) fn count_setback(&self, op: Op, setback: &Setback, began: Monotonic) {
-        if let Setback::Failed(error) = setback {
-            self.coordinator.context.count_ended(op, Err(error), began);
-        }
     }
 
     /// Commits without rounds and intents, if this node is the only owner of all keys.
@@ -95,7 +66,7 @@ impl DistributedTransaction<'_> {
         Ok(())
     }
 
-    pub(super) fn check_logs(&self, keys: &[TransactionKey]) -> Result<(), Setback> {
+    async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
         for changed in keys.iter().filter(|it| it.change.is_some()) {
             let checked = self
                 .coordinator
@@ -103,11 +74,6 @@ impl DistributedTransaction<'_> {
                 .check_logs(&changed.key, self.round_options());
             checked.map_err(|error| Setback::Failed(error.into()))?;
         }
-        Ok(())
-    }
-
-    async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
-        self.check_logs(&keys)?;
         match self.commit_as_single_owner(&keys) {
             Ok(()) => return Ok(()),
             Err(NotCommitted::Conflict) => return Err(Setback::Conflict),
@@ -116,11 +82,30 @@ impl DistributedTransaction<'_> {
             }
             Err(NotCommitted::NeedsRounds) => {}
         }
-        let SortedKeys {
-            changed,
-            read,
-            unused,
-        } = sort_keys(keys);
+        let (mut changed, mut read, mut unused) = (Vec::new(), Vec::new(), Vec::new());
+        for TransactionKey {
+            key,
+            observed,
+            dependency,
+            change,
+        } in keys
+        {
+            if change.is_some() || observed.promise.is_some() {
+                changed.push(Changed {
+                    key,
+                    observed,
+                    dependency,
+                    change,
+                    intent: None,
+                    base: None,
+                    round: None,
+                });
+            } else if dependency != Dependency::None {
+                read.push((key, observed));
+            } else if observed.is_leased {
+                unused.push(key);
+            }
+        }
         if let Some(placements) = self.placements_for_proposal(&changed, &read) {
             return self.propose(changed, &read, placements).await;
         }
@@ -149,19 +134,18 @@ impl DistributedTransaction<'_> {
                 _ => self.validate_reads(read).await,
             };
         }
-        self.note_leases(&changed);
+        self.leased.extend(
+            changed
+                .iter()
+                .filter(|it| !it.observed.is_leased)
+                .map(|it| it.key.clone()),
+        );
         let claim = self.claim_decision_record(&changed).await?;
         let decision = match changed.len() <= PROMISED_KEYS_MAX {
             true => self.lock_and_store(&mut changed, read, &claim).await,
             false => self.store_and_validate(&mut changed, read, &claim).await,
         };
         self.decide_and_resolve(changed, claim, decision).await
-    }
-
-    /// Notes the leases that the locks of these keys will take.
-    pub(super) fn note_leases(&mut self, changed: &[Changed]) {
-        let unleased = changed.iter().filter(|it| !it.observed.is_leased);
-        self.leased.extend(unleased.map(|it| it.key.clone()));
     }
 
     fn release_at_end(&self, key: &Key) {
@@ -228,25 +212,12 @@ impl DistributedTransaction<'_> {
         read: &[(Key, Observed)],
         claim: &Claim,
     ) -> Result<Promise, Setback> {
-        let decision = self.store_in_parts(changed, read, claim).await?;
-        self.enter("transaction.validate");
-        self.validate(changed, read).await?;
-        Ok(decision)
-    }
-
-    /// Stores the intents, and returns the promise for the decision record.
-    pub(super) async fn store_in_parts(
-        &mut self,
-        changed: &mut [Changed],
-        read: &[(Key, Observed)],
-        claim: &Claim,
-    ) -> Result<Promise, Setback> {
         self.enter("transaction.store");
         let this = &*self;
         this.confirm_copies(read).await?;
         let mut decision = None;
         for some in changed.chunks_mut(PROMISED_KEYS_MAX) {
-            let keys = this.lock_all(some);
+            let keys = in_waves(some.iter_mut(), |_| 0, |it| this.prepare(it));
             let prepared = match decision {
                 Some(_) => keys.await,
                 None => {
@@ -255,27 +226,19 @@ impl DistributedTransaction<'_> {
                     prepared
                 }
             };
-            prepared?;
-            this.store_intents(some, claim.id).await?;
+            all_of(prepared)?;
+            all_of(
+                in_waves(
+                    some.iter_mut(),
+                    |it| it.bytes(),
+                    |it| this.store_intent(it, claim.id),
+                )
+                .await,
+            )?;
         }
+        self.enter("transaction.validate");
+        self.validate(changed, read).await?;
         decision.ok_or(Setback::Conflict)
-    }
-
-    pub(super) async fn lock_all(&self, changed: &mut [Changed]) -> Result<(), Setback> {
-        all_of(in_waves(changed.iter_mut(), |_| 0, |it| self.prepare(it)).await).map(drop)
-    }
-
-    pub(super) async fn store_intents(
-        &self,
-        changed: &mut [Changed],
-        id: TransactionId,
-    ) -> Result<(), Setback> {
-        let stored = in_waves(
-            changed.iter_mut(),
-            |it| it.bytes(),
-            |it| self.store_intent(it, id),
-        );
-        all_of(stored.await).map(drop)
     }
 
     /// Commits if `decision` has the promise for the decision record, and resolves the intents in any case.
@@ -411,11 +374,7 @@ impl DistributedTransaction<'_> {
 
     /// Checks that each changed key still has its intent, and that each other key is as it was read. All intents are stored,
     /// so the transaction takes effect when this begins.
-    pub(super) async fn validate(
-        &self,
-        changed: &[Changed],
-        read: &[(Key, Observed)],
-    ) -> Result<(), Setback> {
+    async fn validate(&self, changed: &[Changed], read: &[(Key, Observed)]) -> Result<(), Setback> {
         let intents = in_waves(changed, |_| 0, |it| self.validate_intent(it));
         let (intents, reads) = join(intents, self.validate_reads(read)).await;
         all_of(intents).and(reads)

@@ -2,11 +2,10 @@
 //!
 //! For a flush, the attempt scans the database and leases the keys that it finds. It also changes the database's *flush marker*, an
 //! internal key that it has read before the scan. Of two transactions that flush a database, one thus finds all keys of the other.
-//! `phantoms` handles the keys that other clients create after the scan.
 
 use std::time::Duration;
 
-use super::{Group, GroupAttempt, PartResults, Unfinished};
+use super::{GroupAttempt, Unfinished};
 use crate::{
     coordinator::transaction::Need,
     key::{Database, Key},
@@ -20,9 +19,12 @@ use crate::{
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
-    workers::yield_to_sockets,
+    workers::yield_to_ready_tasks,
 };
 
+/// A scan that finds further keys is repeated under their leases, up to this many scans. The last one thus finds all keys of a
+/// transaction that has changed one of them during the first.
+const SCANS_MAX: usize = 3;
 /// Only the version of a flush marker matters, so its value expires.
 const MARKER_LIFE: Duration = Duration::from_secs(60);
 
@@ -47,30 +49,19 @@ impl GroupAttempt<'_> {
         }
     }
 
-    /// Whether the last run has executed a flush. It has not if a watched key has changed.
-    pub(super) fn has_flushed(group: &Group, results: &[PartResults]) -> bool {
-        let is_aborted =
-            matches!(results, [PartResults::Client(it)] if it.reply == Reply::NullArray);
-        !is_aborted && group.first().flushed_databases().next().is_some()
-    }
-
     /// Leases the keys that the transaction flushes, and asks its other questions.
     pub(super) async fn load_all_keys(
         &mut self,
         state: &mut TransactionState,
     ) -> Result<(), Unfinished> {
         let transaction = self.group.first();
-        let databases = Vec::from_iter(transaction.flushed_databases());
-        for database in &databases {
-            let workspace = &mut state.workspace;
-            let scan = self.scan(*database, |key| {
-                let place = workspace.declare(&key);
-                workspace.request(place, Need::Presence);
-                workspace.len() - databases.len()
-            });
-            self.renewing(scan).await?;
-            self.transaction.wait_for_leases();
-            if state.workspace.has_missing() {
+        for database in Vec::from_iter(transaction.flushed_databases()) {
+            for _ in 0..SCANS_MAX {
+                self.renewing(self.scan(database, &mut state.workspace))
+                    .await?;
+                if !state.workspace.has_missing() {
+                    break;
+                }
                 // A next attempt leases these keys before its scan, because its claims would expire during the scan.
                 let keys = (0..state.workspace.len()).map(|it| state.workspace.key(it).clone());
                 self.plan.keys = keys.map(|key| (key, Need::Presence)).collect();
@@ -81,7 +72,6 @@ impl GroupAttempt<'_> {
             let requests = self.requests.with_new_deadline();
             let reply = match question {
                 Question::Flush | Question::FlushAll => continue,
-                _ if transaction.flushes_before(place, database) => continue,
                 // The transaction may have deleted some keys of the page.
                 Question::RandomKey => {
                     let page = Question::Scan(ScanOptions::FIRST);
@@ -102,20 +92,10 @@ impl GroupAttempt<'_> {
         Ok(())
     }
 
-    pub(super) fn check_flushed_keys(&self, count: usize) -> Result<(), Unfinished> {
+    /// Notes the keys of a database as missing, unless the workspace has read them.
+    async fn scan(&self, database: Database, workspace: &mut Workspace) -> Result<(), Unfinished> {
         let max = self.requests.route.port.key_budget.keys_max();
-        match count > max {
-            true => Err(Unfinished::Fault(Fault::LargeFlush { count, max })),
-            false => Ok(()),
-        }
-    }
-
-    /// Passes each key of a database to `add`, which returns the number of the transaction's keys. Waits for no lock or intent.
-    pub(super) async fn scan(
-        &self,
-        database: Database,
-        mut add: impl FnMut(Key) -> usize,
-    ) -> Result<(), Unfinished> {
+        let markers = self.group.first().flushed_databases().count();
         let mut options = ScanOptions::FIRST;
         options.is_for_deletion = true;
         loop {
@@ -131,17 +111,20 @@ impl GroupAttempt<'_> {
             let [_, Reply::Array(names)] = parts else {
                 return Err(Unfinished::Conflict);
             };
-            let mut count = 0;
             for name in listed_names(names) {
-                count = add(Key::new(database.stored(name.clone())));
+                let place = workspace.declare(&Key::new(database.stored(name.clone())));
+                workspace.request(place, Need::Presence);
             }
-            self.check_flushed_keys(count)?;
+            let count = workspace.len() - markers;
+            if count > max {
+                return Err(Unfinished::Fault(Fault::LargeFlush { count, max }));
+            }
             let Some((cursor, _)) = next_cursor(&page) else {
                 return Ok(());
             };
             options.cursor = cursor;
-            // A single node answers without waiting, so the timer that renews the leases would not fire.
-            yield_to_sockets().await;
+            // A single node answers without waiting.
+            yield_to_ready_tasks().await;
         }
     }
 
