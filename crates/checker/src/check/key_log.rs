@@ -194,7 +194,8 @@ impl<'a, 'c> KeyLog<'a, 'c> {
     /// Whether this version may be a rewrite of a value that may have expired by a time. A rewrite has the value and the expiry
     /// of an earlier write, and a version that no client has written.
     pub(super) fn may_be_expired_rewrite(&self, version: Version, by_ns: u64) -> bool {
-        self.acknowledged_as(version).is_none()
+        !self.case.promises.versions_are_final
+            && self.acknowledged_as(version).is_none()
             && (self.acknowledged_below(version))
                 .is_some_and(|(below, _)| self.may_have_expired_above(below, by_ns))
     }

@@ -50,18 +50,26 @@ fn an_owner_may_lack_what_expired_or_was_evicted_but_not_hold_something_older() 
 
 #[test]
 fn an_owner_may_lack_the_rewrite_of_an_expired_value() {
-    let story = |writes, held| format!("{writes}; {HEALED}; 70000 copy 0 -@3; 70000 copy 1 {held}");
-    kept(story("10 set a@1 lives=1000", "-@1"));
-    breaks(Convergence, story("10 set a@1 lives=1000", "a@1"));
-    breaks(Convergence, story("10 set a@1", "-@1"));
-    breaks(
-        Convergence,
-        story("10 set a@1 lives=1000; 20 set b@2", "-@1"),
-    );
-    breaks(
-        Convergence,
-        story("10 set a@1 lives=1000; 20 delete @3", "-@1"),
-    );
+    let full = Promises::full();
+    let rewriting = Promises {
+        versions_are_final: false,
+        ..Promises::full()
+    };
+    let converges = |promises, writes, held| {
+        let story = format!("{writes}; {HEALED}; 70000 copy 0 -@3; 70000 copy 1 {held}");
+        let violations = judged_by(promises, &story).violations;
+        violations.iter().all(|it| it.invariant != Convergence)
+    };
+    assert!(converges(&rewriting, "10 set a@1 lives=1000", "-@1"));
+    for (writes, held) in [
+        ("10 set a@1 lives=1000", "a@1"),
+        ("10 set a@1", "-@1"),
+        ("10 set a@1 lives=1000; 20 set b@2", "-@1"),
+        ("10 set a@1 lives=1000; 20 delete @3", "-@1"),
+    ] {
+        assert!(!converges(&rewriting, writes, held), "{writes}, {held}");
+    }
+    assert!(!converges(&full, "10 set a@1 lives=1000", "-@1"));
 }
 
 #[test]
