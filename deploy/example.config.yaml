@@ -69,11 +69,8 @@ server:
     # MSET, DEL, EXEC of independent commands and pipelines treat each key
     # separately.
     isolation: atomic
-    # How the node answers read-only commands. quorum: they return every
-    # acknowledged write. local: an owner answers from its own copy, like a
-    # Redis replica, and may miss recent writes that other nodes have
-    # acknowledged.
-    reads: quorum
+    # Overrides client.quorum.reads for Redis clients.
+    # reads: quorum
   # Gossip between nodes, which detects failed members.
   gossip:
     # UDP port for gossip and TCP port for peer links, 0 to 65535. 0 selects a
@@ -314,6 +311,11 @@ client:
     read_quorum: 2
     # Owners that must store a write (W), 1 to 7.
     write_quorum: 2
+    # How the node answers reads at consistency QUORUM. Both return every
+    # acknowledged write. local: an owner answers from its own copy, which
+    # assumes that clocks advance at similar rates. quorum: each read asks R
+    # owners.
+    reads: quorum
   # Hedged reads: if an owner is slow to answer, the node also sends the read to
   # another owner.
   hedging:

@@ -298,13 +298,14 @@ fn modules_import_only_what_the_arrows_allow() {
 }
 
 /// The folders of the coordinator, and `api.rs`, which passes calls on to them. Each imports only those before it.
-const COORDINATOR_FOLDERS: [&str; 8] = [
+const COORDINATOR_FOLDERS: [&str; 9] = [
     "exchange",
     "context",
     "read",
     "update",
     "write",
     "single_owner",
+    "permits",
     "transaction",
     "api",
 ];

@@ -81,4 +81,6 @@ pub struct SurveyResult {
     pub lacking: Vec<(u32, Lacking)>,
     /// The answer to [`SurveyKind::Lagging`].
     pub lagging: Vec<NodeId>,
+    /// Whether the node has given [permits](crate::permits), after it has executed the survey.
+    pub has_readers: bool,
 }

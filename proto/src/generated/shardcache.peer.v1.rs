@@ -1976,6 +1976,9 @@ pub struct SurveyResponse {
     /// For `lagging_until`: the node ids.
     #[prost(fixed64, repeated, tag = "15")]
     pub lagging: ::prost::alloc::vec::Vec<u64>,
+    /// The node has given permits, so an owner that misses this survey may contradict its result. Since version 21.
+    #[prost(bool, tag = "16")]
+    pub has_readers: bool,
 }
 /// Nested message and enum types in `SurveyResponse`.
 pub mod survey_response {

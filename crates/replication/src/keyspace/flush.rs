@@ -44,6 +44,8 @@ const AHEAD_MILLIS_MAX: u64 = 160;
 #[derive(Default)]
 struct Coverage {
     answered: BTreeSet<RingMember>,
+    /// Whether one of these owners has given permits.
+    has_readers: bool,
     /// The highest ballot that one of these owners has promised to an atomic update.
     promised: Option<Version>,
     /// For each database number, the last flush that one of these owners knows.
@@ -118,7 +120,8 @@ impl Keyspace {
             if coverage.promised <= Some(version) {
                 let snapshot = self.context.map.snapshot.load();
                 let configurations = snapshot.slots().filter_map(|it| snapshot.configuration(it));
-                let is_stable = self.revoke_absent(configurations, &coverage.answered).await;
+                let is_stable = !coverage.has_readers
+                    || self.revoke_absent(configurations, &coverage.answered).await;
                 self.schedule_repair(coverage.answered);
                 return is_stable.then_some(()).ok_or(RequestError::Unknown {
                     stored: 0,
@@ -175,6 +178,7 @@ impl Keyspace {
             };
             let until = clock.monotonic() + time;
             self.query(&mut tally, recipients, subject, until).await;
+            coverage.has_readers |= tally.has_readers();
             coverage.answered.append(&mut tally.answered);
             let promised = tally.replies.iter().map(|reply| reply.result.promised);
             coverage.promised = promised.max().flatten().max(coverage.promised);

@@ -155,7 +155,8 @@ impl Keyspace {
             let listed = self.merge_keys(&tally, wanted, end.map(Store::cursor_of));
             let configurations = tally.slots.iter().map(|it| &it.configuration);
             if listed.next_cursor.is_none_or(|next| next > wanted.cursor)
-                && self.revoke_absent(configurations, &tally.answered).await
+                && (!tally.has_readers()
+                    || self.revoke_absent(configurations, &tally.answered).await)
             {
                 return self.confirm(listed, wanted.cursor, deadline).await;
             }

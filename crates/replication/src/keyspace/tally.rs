@@ -158,6 +158,11 @@ impl Tally {
         flushed.iter().any(|(_, version)| promised > Some(*version))
     }
 
+    /// Whether an owner that has answered has given permits.
+    pub(super) fn has_readers(&self) -> bool {
+        self.replies.iter().any(|it| it.result.has_readers)
+    }
+
     /// The first slot without a quorum.
     pub(super) fn first_incomplete(&self) -> Option<&SlotTally> {
         self.slots.get(self.complete)

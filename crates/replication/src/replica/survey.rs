@@ -107,6 +107,7 @@ impl Replica {
         });
         result.votes = votes.collect();
         result.clock = self.clock.now(now.wall_millis);
+        result.has_readers = self.grantor.has_readers();
         result
     }
 

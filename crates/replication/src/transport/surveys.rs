@@ -163,6 +163,7 @@ pub fn encode_result(result: SurveyResult) -> peer::SurveyResponse {
         lacks_value: indexes(Lacking::Value),
         lacks_ghost: indexes(Lacking::ValueAndGhost),
         lagging: result.lagging.iter().map(|it| it.0).collect(),
+        has_readers: result.has_readers,
         ..Default::default()
     }
 }
@@ -206,6 +207,7 @@ pub fn decode_result(
         flushed: decode_flushed(&response.flushed),
         lacking: values.chain(ghosts).collect(),
         lagging: response.lagging.into_iter().map(NodeId).collect(),
+        has_readers: response.has_readers,
     })
 }
 
@@ -292,7 +294,7 @@ mod tests {
             let (digests, cutoffs) = (vec![7; slots], vec![clock; slots]);
         let flushed = Vec::from_iter(promised.map(|it| (Database::DEFAULT, it)));
         let lacking = vec![(3, Lacking::Value), (1, Lacking::ValueAndGhost)];
-        let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised, flushed, lacking, lagging: vec![NodeId(count)] };
+        let result = SurveyResult { votes, clock, keys, count, digests, cutoffs, promised, flushed, lacking, lagging: vec![NodeId(count)], has_readers: count % 2 == 0 };
             let bytes = encode_result(result.clone()).encode_to_vec();
             let received = peer::SurveyResponse::decode(bytes.as_slice()).unwrap();
             prop_assert_eq!(decode_result(received, slots), Ok(result));

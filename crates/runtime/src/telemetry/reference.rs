@@ -291,7 +291,7 @@ mod tests {
             .unwrap();
         let labels: Vec<_> = requests.labels.iter().map(|(label, _)| label).collect();
         assert_eq!(labels, ["peer", "op", "outcome"]);
-        assert_eq!(requests.labels[1].1, ["read", "write", "updates"]);
+        assert_eq!(requests.labels[1].1, ["read", "write", "updates", "permit"]);
     }
 
     #[test]

@@ -23,8 +23,18 @@ impl SingleOwner<'_> {
             return None;
         }
         let now_millis = context.hybrid.now(wall_millis).millis();
-        let found = match self.readable {
-            Some(_) => context.store.read_clean(key, now_millis, true).ok()?,
+        let found = match &self.readable {
+            Some(readable) => {
+                // A transaction in rounds would not make the copy clean.
+                let note_lacking = |_: &_| {
+                    context.reader.note_lacking(readable.snapshot.slot(key));
+                };
+                (context
+                    .store
+                    .read_clean(key, now_millis, true)
+                    .inspect_err(note_lacking))
+                .ok()?
+            }
             None => context.store.read(key, now_millis),
         };
         let (version, hit, mark) = match found {
