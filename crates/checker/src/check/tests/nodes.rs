@@ -65,7 +65,7 @@ fn an_owner_may_lack_the_rewrite_of_an_expired_value() {
         ("10 set a@1 lives=1000", "a@1"),
         ("10 set a@1", "-@1"),
         ("10 set a@1 lives=1000; 20 set b@2", "-@1"),
-        ("10 set a@1 lives=1000; 20 delete @3", "-@1"),
+        ("10 set a@1 lives=1000; 20 set b@3", "-@1"),
     ] {
         assert!(!converges(&rewriting, writes, held), "{writes}, {held}");
     }
