@@ -1,7 +1,7 @@
 //! Counts the keys of a database.
 //!
-//! Each reachable owner reports the number of keys in each slot, with a digest of the slot's values. If a quorum reports
-//! the same, that is the slot's count. Otherwise the slot is *disputed*, and the coordinator lists its keys page by page.
+//! Each reachable owner reports the number of keys in each slot, with a digest of the slot's values. If the counts and
+//! digests of a quorum match, the coordinator uses that count. Otherwise the slot is *disputed*, and the coordinator scans it.
 //!
 //! In a cache that evicts, most slots are disputed. A node therefore runs one large count at a time. The requests that
 //! arrive during a large count share the result of the next one.

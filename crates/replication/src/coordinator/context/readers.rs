@@ -11,11 +11,9 @@ use crate::{
         context::CoordinatorContext,
         exchange::{WriteBatch, WriteExchange, in_flight::ExchangeHandle, pending::Token},
     },
-    key::Slot,
     operation::{Kind, Operation},
     permits::PermitMessage,
     replica::chains::chain_id,
-    ring::SlotConfiguration,
     version::Version,
 };
 
@@ -176,16 +174,5 @@ pub(in crate::coordinator) fn permit_operation(
     message: PermitMessage,
     deadline: Monotonic,
 ) -> Operation {
-    Operation {
-        token,
-        slot: Slot(0),
-        configuration: SlotConfiguration {
-            root: 0,
-            number: 0,
-            owners: 0,
-        },
-        deadline,
-        trace: None,
-        kind: Kind::Permit(Box::new(message)),
-    }
+    super::messages::operation(token, deadline, Kind::Permit(Box::new(message)))
 }
