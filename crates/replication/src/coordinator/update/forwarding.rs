@@ -61,6 +61,7 @@ impl UpdateCoordinator {
         let mut failed = Vec::new();
         while request.is_open()
             && let Some(executor) = next_executor(&failed)
+            && let Some(_forwarding) = self.queues.begin_forward(key, self.context.own)
         {
             self.forward(executor, key, request, trace).await;
             if request.is_open() {
@@ -185,7 +186,8 @@ impl UpdateCoordinator {
             id,
             needs_accept,
         } = forwarded;
-        if id.is_some_and(|id| !self.may_execute(id, reply_to)) {
+        let may_deadlock = || reply_to < self.context.own && self.queues.is_forwarding(&key);
+        if id.is_some_and(|id| may_deadlock() || !self.may_execute(id, reply_to)) {
             return OperationReply::Failed(Failure::NotFull);
         }
         let (count, reply_to) = (updates.len(), (reply_to, token));

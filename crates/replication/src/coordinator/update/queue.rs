@@ -98,6 +98,25 @@ struct Queue {
     awaited: Option<(usize, oneshot::Sender<()>)>,
     /// These channels close when the queue is removed.
     idle: Vec<oneshot::Sender<()>>,
+    /// Whether the queue waits for another node, to which it has forwarded updates.
+    is_forwarding: bool,
+}
+
+/// Marks a queue as waiting for another node, until it is dropped.
+///
+/// While nodes disagree about the executor of a key, they can forward to each other. To prevent a cycle of waits, the request of a
+/// node never waits in the forwarding queue of a node with a higher id.
+pub(super) struct Forwarding<'a> {
+    queues: &'a UpdateQueues,
+    key: &'a Key,
+}
+
+impl Drop for Forwarding<'_> {
+    fn drop(&mut self) {
+        if let Some(queue) = lock(&self.queues.queues).get_mut(self.key) {
+            queue.is_forwarding = false;
+        }
+    }
 }
 
 impl UpdateQueues {
@@ -118,6 +137,23 @@ impl UpdateQueues {
             let _ = waiter.send(());
         }
         Ok(is_new)
+    }
+
+    /// Returns `None` if the node `own`, which is this one, must not forward updates of the key now.
+    pub(super) fn begin_forward<'a>(&'a self, key: &'a Key, own: NodeId) -> Option<Forwarding<'a>> {
+        if let Some(queue) = lock(&self.queues).get_mut(key) {
+            if queue.groups.iter().any(|it| it.reply_to.0 < own) {
+                return None;
+            }
+            queue.is_forwarding = true;
+        }
+        Some(Forwarding { queues: self, key })
+    }
+
+    pub(super) fn is_forwarding(&self, key: &Key) -> bool {
+        lock(&self.queues)
+            .get(key)
+            .is_some_and(|it| it.is_forwarding)
     }
 
     /// Returns a channel that completes when `count` more updates of the key have been queued.
