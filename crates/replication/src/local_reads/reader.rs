@@ -21,6 +21,8 @@ use crate::{
 
 /// Maximum number of keys that wait for a quorum read in the background. Further ones are dropped.
 const UNCONFIRMED_KEYS_MAX: usize = 1024;
+/// This many neighbouring slots are compared together. Otherwise, after a reset, each slot would wait for a read of its own.
+const GROUP_SLOTS: u16 = 16;
 
 /// The slots that a node may read locally under one set of terms.
 pub struct Readable {
@@ -78,7 +80,7 @@ pub struct Reader {
     writes: AtomicU64,
     /// Notified by a read while the node does not count, and when the node begins to stop.
     pub has_news: Notify,
-    /// For each slot, whether a read was not local because the slot may not be whole.
+    /// For each group of slots, whether a read was not local because its slot may not be whole.
     lacking: Box<[AtomicBool]>,
     /// Keys that other nodes have read, and whose records are not clean.
     unconfirmed: Mutex<Vec<Key>>,
@@ -95,7 +97,9 @@ impl Reader {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             has_news: Notify::new(),
-            lacking: (0..slots).map(|_| AtomicBool::new(false)).collect(),
+            lacking: (0..slots.div_ceil(GROUP_SLOTS))
+                .map(|_| AtomicBool::new(false))
+                .collect(),
             unconfirmed: Mutex::default(),
             has_work: Notify::new(),
         }
@@ -150,7 +154,7 @@ impl Reader {
     pub fn note_lacking(&self, slot: Slot) {
         if let Some(is_lacking) = self
             .lacking
-            .get(slot.index())
+            .get(usize::from(slot.0 / GROUP_SLOTS))
             .filter(|it| !it.load(Relaxed))
         {
             is_lacking.store(true, Relaxed);
@@ -158,10 +162,12 @@ impl Reader {
         }
     }
 
-    /// Returns whether a comparison of a slot was asked for, and forgets that.
-    pub fn take_lacking(&self, slot: Slot) -> bool {
-        let is_lacking = self.lacking.get(slot.index());
-        is_lacking.is_some_and(|it| it.load(Relaxed) && it.swap(false, Relaxed))
+    /// The slots to compare, of these many. The node forgets each group when the iterator reaches it.
+    pub fn take_lacking(&self, slots: u16) -> impl Iterator<Item = Slot> {
+        let groups = (0..slots).step_by(GROUP_SLOTS.into()).zip(&self.lacking);
+        groups
+            .filter(|(_, it)| it.load(Relaxed) && it.swap(false, Relaxed))
+            .flat_map(move |(first, _)| (first..slots).take(GROUP_SLOTS.into()).map(Slot))
     }
 
     /// Asks for a quorum read of a key.

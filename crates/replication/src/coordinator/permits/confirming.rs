@@ -17,11 +17,13 @@ use crate::{
     slot_set::SlotSet,
 };
 
-/// The shortest time between two steps.
+/// The pause between two steps.
 const STEP_INTERVAL: Duration = Duration::from_millis(20);
+/// The pause while further slots wait for their comparison, as all do after a reset.
+const BACKLOG_INTERVAL: Duration = Duration::from_millis(2);
 const STEP_TIMEOUT: Duration = Duration::from_millis(250);
 /// Maximum number of slots that one step compares. Making a slot whole takes time in proportion to its keys.
-const STEP_SLOTS_MAX: usize = 64;
+const STEP_SLOTS_MAX: usize = 128;
 /// The pause after a comparison of a slot. It doubles with each failure, because owners that evict never agree.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -39,8 +41,13 @@ impl PermitCoordinator {
         let mut backoffs = vec![Backoff::default(); context.store.slots().into()];
         loop {
             context.reader.has_work.notified().await;
-            join(self.compare_slots(&mut backoffs), self.read_unconfirmed()).await;
-            context.clock.sleep(STEP_INTERVAL).await;
+            let (has_backlog, ()) =
+                join(self.compare_slots(&mut backoffs), self.read_unconfirmed()).await;
+            let pause = match has_backlog {
+                true => BACKLOG_INTERVAL,
+                false => STEP_INTERVAL,
+            };
+            context.clock.sleep(pause).await;
         }
     }
 
@@ -61,13 +68,12 @@ impl PermitCoordinator {
         .await;
     }
 
-    async fn compare_slots(&self, backoffs: &mut [Backoff]) {
+    /// Returns whether further slots may be due, and comparing them is promising.
+    async fn compare_slots(&self, backoffs: &mut [Backoff]) -> bool {
         let (context, now) = (&*self.context, self.context.clock.now());
         let as_of = context.hybrid.stamp(now.wall_millis);
         let readable: Option<Arc<Readable>> = context.reader.readable().clone();
-        let lacking = (0..context.store.slots())
-            .map(Slot)
-            .filter(|it| context.reader.take_lacking(*it));
+        let lacking = context.reader.take_lacking(context.store.slots());
         let due = lacking.filter(|it| {
             now.monotonic >= backoffs[it.index()].until && !context.store.is_whole(*it)
         });
@@ -79,7 +85,8 @@ impl PermitCoordinator {
             ))
         });
         let compared = Vec::from_iter(comparable.take(STEP_SLOTS_MAX));
-        if compared.len() == STEP_SLOTS_MAX {
+        let (is_full, mut whole_count) = (compared.len() == STEP_SLOTS_MAX, 0);
+        if is_full {
             context.reader.has_work.notify_one();
         }
         let mut by_peer = BTreeMap::<_, Vec<_>>::new();
@@ -101,6 +108,7 @@ impl PermitCoordinator {
         for (slot, peers, digest) in compared {
             let is_whole = peers.iter().all(|it| equal[it].contains(slot))
                 && context.store.make_whole(slot, digest, as_of);
+            whole_count += usize::from(is_whole);
             let backoff = &mut backoffs[slot.index()];
             backoff.pause = if is_whole {
                 BACKOFF_MIN
@@ -109,6 +117,7 @@ impl PermitCoordinator {
             };
             backoff.until = now.monotonic + backoff.pause;
         }
+        is_full && whole_count > 0
     }
 
     /// The other owners of a slot, if this node has the permits of all of them.
