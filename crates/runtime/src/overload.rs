@@ -242,8 +242,9 @@ impl Admission {
 
     /// Sets how many requests in flight only wait until the permits of a failed reader have expired. They take no CPU time, so they do
     /// not count towards the limit. After they have ended, they need some time to leave, so the number falls by an eighth per call
-    /// while many requests are in flight.
-    pub fn set_waiting(&self, count: usize) {
+    /// while many requests are in flight. Returns whether the limit is still raised, so that the caller must call again.
+    #[must_use]
+    pub fn set_waiting(&self, count: usize) -> bool {
         let (before, requests_max) = (
             self.waiting.load(Ordering::Relaxed),
             self.requests_max.load(Ordering::Relaxed),
@@ -257,6 +258,7 @@ impl Admission {
             .max(leaving)
             .min(requests_max.saturating_mul(WAITING_FACTOR));
         self.waiting.store(waiting, Ordering::Relaxed);
+        waiting > 0
     }
 
     /// The requests in flight that count towards the limit.
@@ -403,6 +405,18 @@ fn scaled(ratio: f64, scale: f64) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn waiting_requests_raise_the_limit_until_they_have_left() {
+        let admission = Admission::new(10, 1.0);
+        assert!(admission.set_waiting(30));
+        let admitted = admission.admit_group(40).expect("ten more than wait");
+        assert!(admission.rejection_if_full().is_some());
+        assert!(admission.set_waiting(0));
+        drop(admitted);
+        assert!(!admission.set_waiting(0));
+        assert!(admission.admit_group(11).is_none());
+    }
 
     #[test]
     fn a_request_beyond_the_limit_is_refused_until_another_ends() {

@@ -45,8 +45,9 @@ impl PermitCoordinator {
         }
     }
 
-    /// Runs as long as the node does. `note_waiting` regularly gets the number of requests that only wait for readers.
-    pub async fn run(&self, note_waiting: impl Fn(usize)) {
+    /// Runs as long as the node does. `note_waiting` regularly gets the number of requests that only wait for readers, and
+    /// returns whether it needs a further call.
+    pub async fn run(&self, note_waiting: impl Fn(usize) -> bool) {
         join4(
             self.renew(),
             self.confirm(),
@@ -141,12 +142,16 @@ impl PermitCoordinator {
         measured.map(|it| it.round_trip).min()
     }
 
-    /// Whether requests that wait for a peer would take much longer than others.
+    /// Whether requests that wait for a peer would take much longer than others. If so, measures its round trip again, because
+    /// reads alone may send it nothing.
     fn is_slow(&self, peer: NodeId, best: Option<Duration>, now: Monotonic) -> bool {
         let health = self.context.transport.peer_health(peer, now);
-        health.reach != LinkState::Up
-            || health.round_trip > ROUND_TRIP_MAX
-            || is_slow(Some(health.round_trip), best)
+        let is_up = health.reach == LinkState::Up;
+        let is_late = health.round_trip > ROUND_TRIP_MAX || is_slow(Some(health.round_trip), best);
+        if is_up && is_late {
+            self.context.probe(peer);
+        }
+        !is_up || is_late
     }
 
     /// Sends a message to a peer or to this node. Returns its answer, or `None` after `timeout`.

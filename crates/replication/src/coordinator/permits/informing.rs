@@ -31,13 +31,41 @@ const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// While this node cannot inform a reader promptly, it repeats the revocation at this interval. Otherwise the reader would get
 /// permits again, and writes would pause each second.
 const REPEAT_INTERVAL: Duration = Duration::from_millis(400);
+/// After a revocation, the node answers the requests that have waited while new ones arrive. For this long, it admits twice their
+/// number beyond its limit.
+const CATCH_UP_TIME: Duration = Duration::from_secs(1);
+
+/// The requests that do not count towards the limit on requests in flight.
+#[derive(Default)]
+struct Waiting {
+    /// Those that waited for readers at the last tick.
+    count: usize,
+    catching_up: usize,
+    catching_up_until: Monotonic,
+}
+
+impl Waiting {
+    fn note_revoked(&mut self, now: Monotonic) {
+        self.catching_up = self.catching_up.max(2 * self.count);
+        self.catching_up_until = now + CATCH_UP_TIME;
+    }
+
+    fn tick(&mut self, count: usize, now: Monotonic) -> usize {
+        if now >= self.catching_up_until {
+            self.catching_up = 0;
+        }
+        self.count = count;
+        count.max(self.catching_up)
+    }
+}
 
 impl PermitCoordinator {
-    pub(super) async fn inform(&self, note_waiting: impl Fn(usize)) {
+    pub(super) async fn inform(&self, note_waiting: impl Fn(usize) -> bool) {
         let context = &*self.context;
         let mut informing = FuturesUnordered::new();
         let mut revoked = BTreeMap::<NodeId, BTreeSet<NodeId>>::new();
         let (mut next_tick, mut next_repetition) = (None, Monotonic::ZERO);
+        let mut waiting = Waiting::default();
         loop {
             let due = next_tick
                 .into_iter()
@@ -59,6 +87,7 @@ impl PermitCoordinator {
                 Some(ended) = informing.next() => {
                     if let Some(NamedReader { reader, grantors }) = ended {
                         revoked.entry(reader).or_default().extend(grantors);
+                        waiting.note_revoked(context.clock.monotonic());
                     }
                     continue;
                 }
@@ -73,10 +102,8 @@ impl PermitCoordinator {
             let is_tick = next_tick.is_some_and(|it| now >= it);
             let check = context.in_flight.check_readers(is_tick);
             if is_tick || next_tick.is_none() {
-                next_tick = check.has_readers.then_some(now + CHECK_INTERVAL);
-            }
-            if is_tick {
-                note_waiting(check.waiting);
+                let are_leaving = is_tick && note_waiting(waiting.tick(check.waiting, now));
+                next_tick = (check.has_readers || are_leaving).then_some(now + CHECK_INTERVAL);
             }
             informing.extend(
                 check
