@@ -95,8 +95,8 @@ impl FirstRound {
 }
 
 impl ReadCoordinator {
-    /// A node that owns no copy asks one reader, as long as such answers are mostly local. Any other read asks the most preferred
-    /// quorum, the readers, and the grantors of `confirmation`.
+    /// A node that owns no copy asks one reader of the most preferred quorum, as long as such answers are mostly local. Any other
+    /// read asks that quorum, the readers, and the grantors of `confirmation`.
     #[inline]
     pub(super) fn first_round(
         &self,
@@ -125,6 +125,7 @@ impl ReadCoordinator {
             Some(own) => Some(own),
             None => all
                 .clone()
+                .take(requirement.required.into())
                 .find(|it| preference.readers.contains(*it))
                 .filter(|_| self.local_answers.load(Relaxed) >= 0),
         };
