@@ -257,11 +257,23 @@ async fn redis_commands_that_show_other_clients_need_the_admin_permission() {
             "{command}: {scripted}"
         );
     }
-    shop.expect(
-        "MULTI\r\nSLOWLOG LEN\r\nEXEC\r\n",
-        "+OK\r\n+QUEUED\r\n*1\r\n-NOPERM",
-    )
-    .await;
+    for forbidden in [
+        "SLOWLOG LEN",
+        "INCR other",
+        "BLPOP other 0",
+        "EVAL return(1) 1 other",
+    ] {
+        for (command, reply) in [
+            ("MULTI", "+OK"),
+            ("INCR shop:count", "+QUEUED"),
+            (forbidden, "-NOPERM"),
+            ("EXEC", "-EXECABORT"),
+            ("EXISTS shop:count", ":0"),
+        ] {
+            let line = shop.line(command).await;
+            assert!(line.starts_with(reply), "{forbidden}: {command}: {line}");
+        }
+    }
     assert_eq!(root.line("CLIENT KILL USER shop").await, ":1");
     let mut watch = Connection::to(&secured.node).await;
     assert_eq!(watch.line(&format!("AUTH {}", secured.watch)).await, "+OK");

@@ -211,7 +211,7 @@ impl Session {
         if self.is_monitored {
             self.show_to_monitors(command);
         }
-        if self.receives_pushes || self.is_muted || self.may_redirect(&parsed, command) {
+        if self.may_push() || self.is_muted || self.may_redirect(&parsed, command) {
             return self.take_unusual(parsed, command);
         }
         self.take_parsed(parsed, command)
@@ -228,9 +228,19 @@ impl Session {
         {
             return self.deny(denied);
         }
+        let parsed = match (&self.queue, parsed) {
+            (Some(_), parsed @ ParsedCommand::Block(_)) => parsed.without_blocking(),
+            (_, parsed) => parsed,
+        };
+        let denied = (self.queue.as_ref()).and_then(|_| self.authorize_queued(&parsed).err());
         let Some(queue) = &mut self.queue else {
             return self.step(parsed);
         };
+        if let Some(denied) = denied {
+            queue.is_aborted = true;
+            return answer(denied);
+        }
+        queue.has_tracking |= matches!(parsed, ParsedCommand::Session(SessionCommand::Tracking(_)));
         match parsed {
             ParsedCommand::Session(
                 SessionCommand::Multi
@@ -260,13 +270,30 @@ impl Session {
                             "ERR MONITOR isn't allowed for DENY BLOCKING client",
                         ))
                     }
-                    ParsedCommand::Block(_) => parsed.without_blocking(),
                     parsed => parsed,
                 };
                 let queued = queue.push(command, parsed, &self.port);
                 Step::Answer(queued.map_or_else(Into::into, |()| Reply::Status("QUEUED")))
             }
         }
+    }
+
+    /// Checks the permissions of a command in MULTI, so that a transaction with a forbidden command changes nothing.
+    fn authorize_queued(&self, parsed: &ParsedCommand) -> Result<(), ApiError> {
+        let (guard, access) = (&self.port.guard, self.identity.access());
+        if access.user_name().is_none() {
+            return Ok(());
+        }
+        (self.identity.authorize(self.database, parsed)).map_err(|it| guard.refused(it))?;
+        let (names, is_write) = match parsed {
+            ParsedCommand::Call(call) => (call.keys(), call.is_write),
+            ParsedCommand::Script(call) => (&call.keys[..], !call.is_read_only),
+            _ => return Ok(()),
+        };
+        let op = if is_write { Op::Update } else { Op::Get };
+        names.iter().try_for_each(|name| {
+            guard.check_key(access, op, &Key::new(self.database.stored(name.clone())))
+        })
     }
 
     fn deny(&self, denied: Denied) -> Step {
@@ -558,7 +585,7 @@ impl Session {
             return Step::Answer(Fault::Aborted.into());
         }
         self.note_executed(&queue);
-        let may_be_pipeline = watched.is_empty() && self.tracking.is_none();
+        let may_be_pipeline = watched.is_empty() && self.tracking.is_none() && !queue.has_tracking;
         let is_on_keys = |(_, parsed): &(Arguments, ParsedCommand)| {
             matches!(parsed, ParsedCommand::Call(_) | ParsedCommand::Script(_))
         };
@@ -636,7 +663,6 @@ impl Session {
     pub(super) fn reads_locally(&self) -> bool {
         self.identity.access().read_mode().unwrap_or(self.reads) == Reads::Local
             && !self.is_watching()
-            && self.last_command != CommandId::EXEC
     }
 
     pub(in crate::resp) fn is_watching(&self) -> bool {

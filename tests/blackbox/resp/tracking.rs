@@ -38,6 +38,23 @@ impl Connection {
 }
 
 #[tokio::test]
+async fn a_transaction_that_begins_tracking_tracks_its_keys() {
+    let cluster = Cluster::start(3, Options::default()).await;
+    let (mut reader, mut writer) = (
+        Connection::to(&cluster[0]).await,
+        Connection::to(&cluster[1]).await,
+    );
+    reader
+        .skip_to(
+            "HELLO 3\r\nMULTI\r\nCLIENT TRACKING ON\r\nGET a\r\nEXEC\r\n",
+            "*2\r\n+OK\r\n_\r\n",
+        )
+        .await;
+    writer.expect("SET a 1\r\n", "+OK\r\n").await;
+    reader.skip_to("", &invalidation("a")).await;
+}
+
+#[tokio::test]
 async fn a_key_that_was_read_is_invalidated_once() {
     let cluster = Cluster::start(1, Options::default()).await;
     let (mut reader, mut writer) = (

@@ -66,6 +66,12 @@ impl Session {
         !self.is_over
     }
 
+    /// Whether the client has subscriptions or tracks keys, or its transaction will begin to.
+    #[inline]
+    pub(super) fn may_push(&self) -> bool {
+        self.receives_pushes || self.queue.as_ref().is_some_and(|it| it.has_tracking)
+    }
+
     /// Handles a command of a client that has subscriptions or tracks keys.
     pub(super) fn take_with_pushes(&mut self, parsed: ParsedCommand, command: &Arguments) -> Step {
         if self.protocol == Protocol::Resp2

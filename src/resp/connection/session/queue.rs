@@ -69,6 +69,8 @@ pub(super) struct Queue {
     pub(super) memory: Option<QueueMemory>,
     /// One of the commands is invalid.
     pub(super) is_aborted: bool,
+    /// Whether a command is CLIENT TRACKING or one of its relatives.
+    pub(super) has_tracking: bool,
     /// The commands have too many keys, even for an execution in parts.
     pub(super) is_too_large: bool,
 }

@@ -46,9 +46,7 @@ impl Session {
         );
         let step = match self.redirection(command) {
             Some(moved) => Step::Answer(moved),
-            None if self.receives_pushes && command.len() > 0 => {
-                self.take_with_pushes(parsed, command)
-            }
+            None if self.may_push() && command.len() > 0 => self.take_with_pushes(parsed, command),
             None => self.take_parsed(parsed, command),
         };
         if !self.is_muted || is_push {
