@@ -24,14 +24,14 @@ use crate::{
     telemetry::Api,
 };
 
-/// Whether a step is a read-only command. Scripts, transactions and the commands of tracking clients are not.
+/// Whether a step is a read-only command or transaction. Scripts and the commands of tracking clients are not.
 #[inline]
 pub(super) fn is_read(step: &Step) -> bool {
     match step {
         Step::Plain(_, Command::Get | Command::Exists, _)
         | Step::Each(_, Keys::Get(_) | Keys::Exist(_), _) => true,
         Step::Call(_, call, _) => !call.is_write && !call.is_backup(),
-        Step::Transaction(transaction) => transaction.is_one_read(),
+        Step::Transaction(transaction) => transaction.is_read(),
         _ => false,
     }
 }
@@ -39,11 +39,8 @@ pub(super) fn is_read(step: &Step) -> bool {
 impl Connection {
     /// Executes the next commands, as long as they are reads that wait for no command in flight.
     pub(super) fn read_locally(&mut self) -> Option<Event> {
-        let first = &first_key(&self.next_local_read()?.step)?;
         let route = Arc::clone(&self.route);
-        let mut reads = route
-            .guard
-            .begin_local_reads(Api::Resp, self.arrived, first)?;
+        let mut reads = begin(&route, &self.next_local_read()?.step, self.arrived)?;
         let mut buffer = BytesMut::new();
         while !self.out.is_full() {
             self.next_local_read()?;
@@ -88,6 +85,23 @@ impl Connection {
     }
 }
 
+/// Returns `None` if this node has too few permits for the first key of `step`.
+#[inline]
+fn begin<'a>(route: &'a Route, step: &Step, now: Monotonic) -> Option<SingleOwnerRequests<'a>> {
+    let first = &first_key(step)?;
+    let reads = route.guard.begin_local_reads(Api::Resp, now, first);
+    // Other reads are counted when they ask a quorum.
+    if reads.is_none()
+        && matches!(
+            step,
+            Step::Transaction(_) | Step::Each(_, Keys::Exist(_), _)
+        )
+    {
+        route.guard.coordinator.fast_path.note_demand(first);
+    }
+    reads
+}
+
 /// Executes one read for a client without a connection.
 pub(super) fn read_one(
     route: &Route,
@@ -95,9 +109,7 @@ pub(super) fn read_one(
     protocol: Protocol,
     now: Monotonic,
 ) -> Option<Reply> {
-    let mut reads = route
-        .guard
-        .begin_local_reads(Api::Resp, now, &*first_key(step)?)?;
+    let mut reads = begin(route, step, now)?;
     let mut buffer = BytesMut::new();
     match write_reply(&mut reads, route, step, protocol, &mut buffer) {
         Some(()) => Some(Reply::Encoded(buffer.freeze())),

@@ -167,9 +167,15 @@ impl ClientTransaction {
         watched.chain(self.items.iter().flat_map(Item::keys))
     }
 
-    /// Whether this is a single read-only command on several keys, such as SUNION.
-    pub(in crate::resp) fn is_one_read(&self) -> bool {
-        !self.is_exec && matches!(&self.items[..], [Item::Call(_, call)] if !call.is_write)
+    /// Whether the commands only read the keys that they name, as SUNION does, and no key is watched.
+    pub(in crate::resp) fn is_read(&self) -> bool {
+        let is_read = |item: &Item| match item {
+            Item::Answer(_) => true,
+            Item::Call(_, call) => !call.is_write && !call.is_backup(),
+            Item::Plain(..) => !item.may_write(),
+            Item::Ask(..) | Item::Script(_) => false,
+        };
+        self.watched.is_empty() && self.items.iter().all(is_read)
     }
 
     fn may_write(&self) -> bool {

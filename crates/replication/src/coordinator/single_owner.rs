@@ -328,6 +328,15 @@ impl FastPath {
         self.context.reader.is_reading()
     }
 
+    /// Counts a read that permits could have made local, so that this node asks for them.
+    pub fn note_demand(&self, key: &Key) {
+        let snapshot = self.context.map.snapshot.load();
+        let slot = snapshot.slot(key);
+        if snapshot.is_full(slot) && !snapshot.has_single_owner(slot) {
+            self.context.reader.note_reads(1);
+        }
+    }
+
     /// Like [`Self::single_owner`], but the result only reads, and answers from the clean copies of keys that have other owners.
     /// Returns `None` if this node has too few permits for `first`.
     pub fn local_reader(&self, first: &Key, options: RequestOptions) -> Option<SingleOwner<'_>> {

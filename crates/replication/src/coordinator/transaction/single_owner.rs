@@ -10,7 +10,7 @@ use crate::{
     envelope::is_envelope,
     intent::Content,
     key::Key,
-    store::{LocalKey, Lookup, NotCommitted},
+    store::{LocalKey, Lookup, NotClean, NotCommitted},
     version::Version,
 };
 
@@ -26,7 +26,10 @@ impl SingleOwner<'_> {
         let found = match &self.readable {
             Some(readable) => {
                 // A transaction in rounds would not make the copy clean.
-                let note_lacking = |_: &_| {
+                let note_lacking = |reason: &NotClean| {
+                    if *reason == NotClean::Unconfirmed {
+                        context.reader.note_unconfirmed(key);
+                    }
                     context.reader.note_lacking(readable.snapshot.slot(key));
                 };
                 (context
