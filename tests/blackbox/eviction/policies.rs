@@ -113,7 +113,12 @@ async fn rejects_only_writes_that_grow(nodes: usize) {
         expect_rejections(node).await;
     }
     for node in cluster.nodes() {
-        assert_eq!(node.figure("shardcache_hints_pending", &[]).await, 0);
+        // An owner that is late for one of the first writes gets a hint.
+        until("no hint is pending", PATIENCE, async || {
+            let pending = node.metric("shardcache_hints_pending", &[]).await?;
+            met(pending == 0, pending)
+        })
+        .await;
         assert_eq!(node.figure("shardcache_tombstones", &[]).await, 0);
         assert_eq!(
             node.figure("shardcache_memory_used_bytes", &[]).await,
