@@ -269,19 +269,21 @@ sim-scale: ## Simulate membership with a thousand nodes (NODES=250), and update 
 sim-traffic: ## Simulate clusters of up to 200 complete nodes, and update the table in sim/traffic.md
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- traffic --write sim/traffic.md
 
-sim-mutants: ## Plant known bugs in simulated nodes and in the models of disks and writes, and check that each is detected
+sim-mutants: ## Plant known bugs in simulated nodes and in the models of disks, writes and reads, and check that each is detected
 	$(CARGO) run --profile sim --locked --package shard-cache-sim -- mutants --seeds 200 --jobs 2
 	$(MODEL) --mutants --disks --seeds 400000
 	$(WRITE_MODEL)
+	$(READ_MODEL)
 
 MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --
 WRITE_MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --bin write-model
+READ_MODEL = $(CARGO) run --quiet --profile sim --locked --package slot-model --bin read-model
 model: ## Model-check the reconfiguration of one slot, the writes of one key and local reads, also with planted bugs
 	$(MODEL) --seeds 200000
 	$(MODEL) --exhaustive --depth 7
 	$(MODEL) --mutants --seeds 400000
 	$(WRITE_MODEL)
-	$(CARGO) run --quiet --profile sim --locked --package slot-model --bin read-model
+	$(READ_MODEL)
 
 bench: ## Run microbenchmarks of the store and the rest of the hot path (criterion)
 	$(CARGO) bench --locked --package shard-cache --features criterion --bench hot_path

@@ -7,6 +7,7 @@
 //!
 //! - `wire`: messages from peers and the replies to them, including those of atomic updates
 //! - `proposals`, `transactions`: the same for the proposals of updates, and for transactions
+//! - `readers`: the permits of local reads
 //! - `slots`: replies about slots
 //! - `marks`: what an owner does when it is sealed
 //! - this file: the node's settings and boot id. `crate::disk` has the bug that concerns the disk, and
@@ -15,6 +16,7 @@
 pub(crate) mod log;
 pub(crate) mod marks;
 mod proposals;
+mod readers;
 mod replies;
 pub(crate) mod slots;
 mod split_reads;
@@ -25,7 +27,7 @@ use std::{fmt, time::Duration};
 
 use clap::ValueEnum;
 use serde::Serialize;
-use shard_cache_node::config::{Config, OnLoss, SyncPolicy};
+use shard_cache_node::config::{Config, OnLoss, Reads, SyncPolicy};
 
 use crate::{history::Invariant, incident_kind::Incident};
 
@@ -137,6 +139,10 @@ pub enum PlantedBug {
     ReadersUnnamed,
     /// A reader answers an invalidation, but keeps its records clean.
     InvalidationIgnored,
+    /// A grantor answers a revocation without the remaining time of the permit.
+    RevocationNotAwaited,
+    /// A grantor answers a revocation, but renews the permit.
+    RevocationIgnored,
     /// An owner applies a patch to the value that it has, although the patch names another base.
     WrongBase,
     /// An owner confirms a write whose value it has only begun to fetch.
@@ -262,6 +268,8 @@ impl PlantedBug {
             | Self::MessagesNotRepeated
             | Self::ReadersUnnamed
             | Self::InvalidationIgnored
+            | Self::RevocationNotAwaited
+            | Self::RevocationIgnored
             | Self::PowerLossIgnored
             | Self::ReplyBeforeSync => Invariant::ReadYourWrites,
             Self::SilentDegrade => Invariant::NoSilentDegrade,
@@ -330,7 +338,7 @@ impl PlantedBug {
 
     /// Whether only runs with local reads can reveal the bug.
     pub fn needs_local_reads(self) -> bool {
-        matches!(self, Self::ReadersUnnamed | Self::InvalidationIgnored)
+        (Self::ReadersUnnamed..=Self::RevocationIgnored).contains(&self)
     }
 
     /// Whether only runs with blackouts can reveal the bug.
@@ -361,6 +369,10 @@ impl PlantedBug {
 
     /// Changes the settings of a node with this bug.
     pub(crate) fn configure(self, config: &mut Config) {
+        // Most bugs change the messages of reads, and local reads send none.
+        if !self.needs_local_reads() {
+            config.client.quorum.reads = Reads::Quorum;
+        }
         if self == Self::TombstonePurgedEarly {
             config.tombstones.life = SHORT_TOMBSTONE_LIFE;
             config.server.cache.ghosts_max = Some(0);

@@ -16,7 +16,7 @@ use shard_cache_proto::peer::{self, operation::Kind, reply::Outcome};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::{
-    PlantedBug, proposals,
+    PlantedBug, proposals, readers,
     replies::{ReplyChange, answer_read, claim_stored, look_up, on},
     split_reads::SplitReads,
 };
@@ -58,9 +58,6 @@ pub(crate) fn handle_batch(
             Outcome::Ok | Outcome::Miss | Outcome::Newer
         );
         reply.full |= plant == PlantedBug::FullClaimed && is_vote;
-        if plant == PlantedBug::ReadersUnnamed {
-            reply.readers = 0;
-        }
         if let Some(change) = changes.remove(&reply.token) {
             change(parts, reply);
         }
@@ -103,6 +100,9 @@ fn tamper(
     clock: u64,
     operation: &mut peer::Operation,
 ) -> Option<ReplyChange> {
+    if plant.needs_local_reads() {
+        return readers::tamper(plant, operation.kind.as_mut()?);
+    }
     let slot = Slot(u16::try_from(operation.slot).ok()?);
     let root = operation.configuration.as_ref().map(|it| it.root);
     match operation.kind.as_mut()? {
@@ -150,15 +150,8 @@ fn tamper(
                 claim_stored(reply)
             })
         }
-        Kind::Permit(message) => {
-            if plant == PlantedBug::InvalidationIgnored
-                && message.kind() == peer::permit_message::Kind::Invalidate
-            {
-                message.positions.clear();
-            }
-            None
-        }
-        Kind::Reads(_)
+        Kind::Permit(_)
+        | Kind::Reads(_)
         | Kind::Updates(_)
         | Kind::Updated(_)
         | Kind::Sequence(_)
