@@ -301,7 +301,8 @@ persistence:
   # server.cache.max_memory or 256MiB, whichever is more.
   # max_size: 8GiB
 
-# Quorums and hedged reads. client.quorum must be equal on all nodes.
+# Quorums and hedged reads. read_quorum and write_quorum must be equal on all
+# nodes.
 client:
   # Number of owners that take part in a request at consistency QUORUM. N is
   # cluster.replication_factor. R + W must be more than N, W must be more than
@@ -315,7 +316,7 @@ client:
     # acknowledged write. local: an owner answers from its own copy, which
     # assumes that clocks advance at similar rates. quorum: each read asks R
     # owners.
-    reads: quorum
+    reads: local
   # Hedged reads: if an owner is slow to answer, the node also sends the read to
   # another owner.
   hedging:

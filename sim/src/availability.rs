@@ -5,7 +5,13 @@
 //! The check is suspended during faults. After a node has lost its memory, it is also suspended until the owners of all
 //! slots are full.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use crate::{
     client_request::ClientRequest,
@@ -31,8 +37,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 /// Number of the client that sends these reads, for the history.
 const READER: u32 = (1 << 30) + 2;
 
-/// Repeats the check until the run ends.
-pub(crate) async fn watch(cluster: Cluster) {
+/// Repeats the check until the run ends, except while `is_paused` is set.
+pub(crate) async fn watch(cluster: Cluster, is_paused: Arc<AtomicBool>) {
     let mut client = Client::new(cluster.clone(), READER);
     let (world, keys) = (cluster.world(), cluster.options().load.keys);
     let is_left_alone = || cluster.disturbance().is_over(world.now());
@@ -41,6 +47,9 @@ pub(crate) async fn watch(cluster: Cluster) {
     let mut first = 0;
     loop {
         world.sleep(INTERVAL).await;
+        if is_paused.load(Ordering::Relaxed) {
+            continue;
+        }
         for node in cluster.running() {
             for key in (0..KEYS).map(|key| (first + key) % keys) {
                 let (mut tries, mut shed) = (0, 0);

@@ -161,6 +161,9 @@ pub struct Topology {
     /// `server.resp.isolation`. `atomic` if absent.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub isolation: Option<Isolation>,
+    /// `client.quorum.reads`. `local` if absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub reads: Option<Reads>,
     /// If present, owners grant leases to other nodes only for this percentage of the requested time. No guarantee depends
     /// on leases, and short ones cause many more conflicts.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -215,6 +218,7 @@ impl Default for Topology {
             log_bytes: None,
             sync: None,
             isolation: None,
+            reads: None,
             lease_percent: None,
         }
     }
@@ -528,9 +532,7 @@ impl Options {
         config.updates.large_value_size = 0;
         config.client.quorum.read_quorum = usize::from(topology.read_quorum());
         config.client.quorum.write_quorum = usize::from(topology.write_quorum());
-        if self.load.local_reads > 0 {
-            config.client.quorum.reads = Reads::Local;
-        }
+        config.client.quorum.reads = topology.reads.unwrap_or(Reads::Local);
         config.client.hedging.enabled = topology.hedge_share > 0.0;
         config.client.hedging.timeout = topology.hedge_after.0;
         config.client.hedging.ratio = topology.hedge_share;

@@ -1,7 +1,13 @@
 //! A single run: the nodes form a ring, faults happen while clients send requests, all faults end, and the cluster must
 //! recover.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
 use tokio::sync::oneshot::{self, error::TryRecvError};
@@ -114,7 +120,11 @@ async fn phases(cluster: &Cluster) {
     let invariants = InvariantChecks::new(cluster.clone());
     let (world, outside) = (cluster.world(), cluster.outside());
     world.spawn(outside, invariants.clone().run());
-    world.spawn(outside, availability::watch(cluster.clone()));
+    let are_reads_paused = Arc::new(AtomicBool::new(false));
+    world.spawn(
+        outside,
+        availability::watch(cluster.clone(), Arc::clone(&are_reads_paused)),
+    );
     let (healed, on_healed) = oneshot::channel();
     let notified = (cluster.options().load.tracking_clients > 0)
         .then(|| begin(cluster, notifications::run(cluster.clone(), on_healed)));
@@ -123,7 +133,7 @@ async fn phases(cluster: &Cluster) {
     drop(healed);
     let nodes = cluster.running().into_iter().map(u32::from).collect();
     cluster.recorder().mark(Event::Healed { nodes });
-    converge(cluster, transactions).await;
+    converge(cluster, transactions, &are_reads_paused).await;
     if let Some(notified) = notified {
         drop(notified.await);
     }
@@ -207,7 +217,11 @@ async fn disturb(cluster: &Cluster, transactions: Option<transactions::Workload>
 }
 
 /// Liveness phase: all faults have ended, so the cluster must recover.
-async fn converge(cluster: &Cluster, transactions: Option<transactions::Workload>) {
+async fn converge(
+    cluster: &Cluster,
+    transactions: Option<transactions::Workload>,
+    are_reads_paused: &AtomicBool,
+) {
     let world = cluster.world();
     let healed = world.now();
     let well = cluster
@@ -219,7 +233,14 @@ async fn converge(cluster: &Cluster, transactions: Option<transactions::Workload
         ));
     }
     serve(cluster, healed + nanos(SERVE_TIMEOUT)).await;
-    let quiet = cluster.await_none(QUIET_TIMEOUT, || unquiet(cluster)).await;
+    let is_unquiet = || {
+        // A node renews its permits as long as it gets reads.
+        let has_hints = cluster.left_over().iter().any(|it| it.hints > 0);
+        are_reads_paused.store(!has_hints, Ordering::Relaxed);
+        unquiet(cluster)
+    };
+    let quiet = cluster.await_none(QUIET_TIMEOUT, is_unquiet).await;
+    are_reads_paused.store(false, Ordering::Relaxed);
     if let Err(reason) = quiet {
         cluster.fail(format!(
             "requests, hints or tasks are still pending {QUIET_TIMEOUT:?} after recovery: {reason}"

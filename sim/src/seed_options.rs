@@ -5,7 +5,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use clap::ValueEnum as _;
 use rand::{RngExt as _, rngs::SmallRng};
-use shard_cache_node::config::{GossipProfile, KeyHash, SyncPolicy};
+use shard_cache_node::config::{GossipProfile, KeyHash, Reads, SyncPolicy};
 
 use crate::{
     client_request::KEY_BYTES_MAX,
@@ -132,14 +132,14 @@ impl Options {
         }
     }
 
-    /// Gives all clients local reads, unless the run can lose acknowledged writes.
+    /// Adds the clients that test local reads, unless the run can lose acknowledged writes.
     #[must_use]
     pub fn with_local_reads(mut self) -> Self {
         // Some clients judge their own replies, and do not know what was synced.
         let may_lose_writes = self.faults.contains(&FaultKind::Blackout)
             && self.topology.sync != Some(SyncPolicy::Batch);
         if !may_lose_writes {
-            self.load.local_reads = 20;
+            (self.topology.reads, self.load.local_reads) = (None, 20);
         }
         self
     }
@@ -169,6 +169,7 @@ impl Options {
         load.default_ttl = seconds([3600, 3600, 4, 0][rng.random_range(0..4)]);
         topology.seeds = Some(seeds(rng, first_nodes_of_joined(nodes)));
         topology.zones = zones(seed);
+        topology.reads = (seed % 4 == 3).then_some(Reads::Quorum);
         topology.secret = option_rng(seed, *b"secretly").random_bool(0.25);
         topology.ghosts = ghosts(seed, topology.ghosts);
         (topology.inline_bytes, load.appends) = large_values(seed);

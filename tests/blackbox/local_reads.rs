@@ -6,8 +6,7 @@ use crate::harness::{Cluster, Options, PATIENCE, met, until};
 
 #[tokio::test]
 async fn each_kind_of_read_becomes_local_and_sees_the_writes_of_other_nodes() {
-    let options = Options::default().setting("client.quorum.reads", "local");
-    let cluster = Cluster::start(3, options).await;
+    let cluster = Cluster::start(3, Options::default()).await;
     let (reader, writer) = (cluster.client(0).await, cluster.client(1).await);
     let options = CallOptions::default();
     // Such reads must not count as local.

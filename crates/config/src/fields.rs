@@ -38,7 +38,7 @@ sections! {
         pub node { NodeConfig },
         /// Warm restarts: the node keeps its data in a directory.
         pub persistence { PersistenceConfig },
-        /// Quorums and hedged reads. client.quorum must be equal on all nodes.
+        /// Quorums and hedged reads. read_quorum and write_quorum must be equal on all nodes.
         pub client { ClientConfig },
         /// Behaviour if too few owners are available.
         pub quorum { DegradeConfig },
@@ -480,7 +480,7 @@ sections! {
         /// How the node answers reads at consistency QUORUM. Both return every acknowledged write. local: an owner answers
         /// from its own copy, which assumes that clocks advance at similar rates. quorum: each read asks R owners.
         #[serde(deserialize_with = "forms::keyword")]
-        pub reads: Reads = Reads::Quorum,
+        pub reads: Reads = Reads::Local,
     }
 
     #[derive(Copy)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use shard_cache_node::{config::Reads, telemetry::NonLocalCause};
+use shard_cache_node::telemetry::NonLocalCause;
 use shard_cache_sim::world::{HostId, network::Path};
 
 use super::{
@@ -13,9 +13,7 @@ use super::{
 const ROUND_TRIP: Duration = Duration::from_millis(20);
 
 fn cluster_of(size: u16) -> RedisCluster {
-    RedisCluster::with(size, ROUND_TRIP, |_, config| {
-        config.client.quorum.reads = Reads::Local
-    })
+    RedisCluster::with(size, ROUND_TRIP, |_, _| {})
 }
 
 fn connect(cluster: &RedisCluster, one: u16, other: u16, is_cut: bool) {
@@ -66,18 +64,22 @@ fn only_read_only_commands_are_local() {
         "MSET a 1 b 2; SADD s x; SADD t x y; HSET h f v; RPUSH l x",
     );
     for (commands, reply) in [
+        // The first one makes the node ask for permits.
+        ("SINTER s t", "*1\r\n$1\r\nx"),
         ("GET a", "$1\r\n1"),
         ("GET none", "$-1"),
         ("MGET a b", "*2\r\n$1\r\n1\r\n$1\r\n2"),
         ("EXISTS a b c", ":2"),
         ("HGET h f", "$1\r\nv"),
         ("LRANGE l 0 -1", "*1\r\n$1\r\nx"),
-        ("SINTER s t", "*1\r\n$1\r\nx"),
+        ("MULTI; GET a; HGET h f; EXEC", "*2\r\n$1\r\n1\r\n$1\r\nv"),
     ] {
         assert_eq!(until_local(&cluster, commands), reply, "{commands}");
     }
     for commands in [
-        "MULTI; GET a; EXEC",
+        "MULTI; GET a; INCR n; EXEC",
+        "WATCH b; MULTI; GET a; EXEC",
+        "HELLO 3; CLIENT TRACKING ON; MULTI; GET a; GET b; EXEC",
         "EVAL_RO return(redis.call('GET',KEYS[1])) 1 a",
         "SET a 1 NX",
     ] {
@@ -176,6 +178,23 @@ fn a_paused_reader_delays_a_write_by_its_permit_and_then_reads_it() {
     );
     run_for(&cluster.world, Duration::from_secs(3));
     assert_eq!(read.try_recv().unwrap(), "$1\r\n2");
+}
+
+#[test]
+fn local_reads_resume_after_a_pause_without_writes() {
+    let cluster = cluster_of(3);
+    cluster.execute(1, "SET a 1");
+    for _ in 0..8 {
+        until_local(&cluster, "GET a");
+        // This quorum read is in flight during the pause, and so is measured as slow.
+        let _read = cluster.spawn(0, |mut client| async move {
+            execute(&mut client, "WATCH a; GET a").await
+        });
+        run_for(&cluster.world, ROUND_TRIP / 2);
+        cluster.world.pause(HostId(0), Duration::from_millis(600));
+        run_for(&cluster.world, Duration::from_secs(2));
+    }
+    assert_eq!(until_local(&cluster, "GET a"), "$1\r\n1");
 }
 
 #[test]

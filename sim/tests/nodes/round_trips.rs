@@ -1,6 +1,8 @@
-//! The number of round trips of each kind of request, as `docs/performance.md` states it.
+//! The number of round trips of each kind of request, as `docs/performance.md` states it. `local_reads` tests the reads without any.
 
 use std::time::Duration;
+
+use shard_cache_node::config::Reads;
 
 use super::redis_cluster::RedisCluster;
 
@@ -33,7 +35,9 @@ const REQUESTS: &[(&str, u128, u128)] = &[
 ];
 
 fn assert_round_trips(size: u16, is_owned: bool) {
-    let cluster = RedisCluster::new(size, ROUND_TRIP);
+    let cluster = RedisCluster::with(size, ROUND_TRIP, |_, config| {
+        config.client.quorum.reads = Reads::Quorum
+    });
     let keys = Vec::from_iter(cluster.keys(is_owned).take(3));
     let named = |text: &str| {
         text.replace("$a", &keys[0])

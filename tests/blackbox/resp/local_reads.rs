@@ -5,11 +5,7 @@ use crate::harness::{Cluster, Options, PATIENCE, met, until};
 
 #[tokio::test]
 async fn a_pipeline_reads_its_own_writes_and_other_keys_locally() {
-    let cluster = Cluster::start(
-        3,
-        Options::default().setting("client.quorum.reads", "local"),
-    )
-    .await;
+    let cluster = Cluster::start(3, Options::default()).await;
     let mut client = Connection::to(&cluster[0]).await;
     client
         .expect(
