@@ -88,15 +88,15 @@ def await_check(machine: Machine, node: launcher.Node, *command: str) -> None:
 
 
 @contextlib.contextmanager
-def healthy_nodes(binary: str, machines: Sequence[Machine]) -> Iterator[list[launcher.Node]]:
-    """The nodes of a cluster with default settings. Except on loopback, each has its own zone."""
+def healthy_nodes(binary: str, machines: Sequence[Machine], *flags: str) -> Iterator[list[launcher.Node]]:
+    """The nodes of a cluster with default settings, apart from `flags`. Except on loopback, each has its own zone."""
     program = str(pathlib.Path(binary).resolve())
     with tempfile.TemporaryDirectory(prefix="shard-cache-") as folder, contextlib.ExitStack() as stack:
         nodes: list[launcher.Node] = []
         for number, machine in enumerate(machines):
             command = [program, "serve", "--print-addresses", f"--node-name=node{number}", f"--bind={machine.host}",
                        f"--min-members={len(machines)}", *(f"--seed={seed.addresses['peer']}" for seed in nodes[:1]),
-                       *([] if machine == LOOPBACK else [f"--set=node.zone=zone{number}"])]
+                       *([] if machine == LOOPBACK else [f"--set=node.zone=zone{number}"]), *flags]
             with machine.entered():
                 nodes.append(stack.enter_context(launcher.running(command, pathlib.Path(folder) / f"node{number}")))
         for machine, node in zip(machines, nodes, strict=True):

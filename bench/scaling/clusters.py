@@ -13,7 +13,7 @@ import launcher
 import servers
 
 # The settings of `shard-cache local up`, for nodes that share a machine.
-FLAGS = ("--bind=127.0.0.1", "--set=server.threads=1", "--set=server.limits.cpu_threshold=1")
+FLAGS = ("--set=server.threads=1", "--set=server.limits.cpu_threshold=1")
 ROUTED = ("--set=node.replica_set=ordinal", "--set=cluster.key_hash=redis")
 WAIT_SECONDS = 900
 IMAGE = "shard-cache-empty"
@@ -62,10 +62,11 @@ def await_settled(members: Sequence[Member]) -> None:
 
 
 class Cluster:
-    """Starts nodes one after another, with the first as their seed. They end with `stack`."""
+    """Starts nodes one after another, with the first as their seed. They end with `stack`. `has_defaults` omits FLAGS."""
 
-    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = ()) -> None:
-        self.binary, self.stack, self.flags = str(pathlib.Path(binary).resolve()), stack, flags
+    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = (), *, has_defaults: bool = False) -> None:
+        self.binary, self.stack = str(pathlib.Path(binary).resolve()), stack
+        self.flags = flags if has_defaults else [*FLAGS, *flags]
         self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-")))
         self.members: list[Member] = []
 
@@ -74,7 +75,7 @@ class Cluster:
         for _ in range(count):
             name = f"node-{len(self.members)}"
             seed = [f"--seed={first.node.addresses['peer']}" for first in self.members[:1]]
-            arguments = ["serve", "--print-addresses", f"--node-name={name}", *FLAGS, *self.flags, *seed,
+            arguments = ["serve", "--print-addresses", f"--node-name={name}", "--bind=127.0.0.1", *self.flags, *seed,
                          f"--set=server.resp.cluster_port={servers.free_port()}"]
             self.members.append(self.start(name, arguments))
         await_settled(self.members)
@@ -111,16 +112,18 @@ class Containers(Cluster):
         docker("import", "-", self.image, stdin=empty.getvalue())
         stack.callback(docker, "rmi", "--force", self.image)
 
-    def start(self, name: str, arguments: Sequence[str]) -> Member:
-        container = f"{self.folder.name}-{name}"
+    def container(self, name: str, path: str) -> list[str]:
+        """The arguments of `docker run` for a further container, which can read `path`."""
+        self.names.append(f"{self.folder.name}-{name}")
+        self.stack.callback(docker, "rm", "--force", self.names[-1])
         # A dynamically linked binary needs the libraries of the host.
-        shared = [it for it in (self.binary, "/lib", "/lib64") if pathlib.Path(it).exists()]
-        run = ["docker", "run", "--name", container, "--network=host", *self.quota,
-               *(f"--volume={it}:{it}:ro" for it in shared)]
-        self.stack.callback(docker, "rm", "--force", container)
-        node = self.stack.enter_context(launcher.running([*run, self.image, self.binary, *arguments], self.folder / name))
-        self.names.append(container)
-        return Member(node, int(docker("inspect", "--format={{.State.Pid}}", container)))
+        shared = [it for it in (path, "/lib", "/lib64") if pathlib.Path(it).exists()]
+        return ["--name", self.names[-1], "--network=host", *self.quota, *(f"--volume={it}:{it}:ro" for it in shared), self.image]
+
+    def start(self, name: str, arguments: Sequence[str]) -> Member:
+        run = ["docker", "run", *self.container(name, self.binary), self.binary, *arguments]
+        node = self.stack.enter_context(launcher.running(run, self.folder / name))
+        return Member(node, int(docker("inspect", "--format={{.State.Pid}}", self.names[-1])))
 
     def limit(self, cores: float) -> None:
         """Gives each node this CPU quota, including those that start later."""

@@ -9,7 +9,7 @@ import time
 from collections.abc import Sequence
 
 from scaling.clusters import Cluster, Containers, Member, wait_until
-from scaling.loads import generator, request_timeout
+from scaling.loads import generator, print_failures, request_timeout
 from scaling.report import Report
 
 NODES = 6
@@ -69,8 +69,7 @@ def measure(report: Report, binary: str, keys: int, step: int) -> None:
             wait_until("all copies exist", lambda: copies(staying) == wanted, REPAIR_SECONDS)
         missing = wanted - copies(staying)
     requests = result["all"]
-    for failures in result["failures"]:
-        print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
+    print_failures(result)
     report.table(f"From {NODES} to {2 * NODES} nodes and back, {step} at a time: {keys} keys, {quota:.2f} cores per node",
                  ("requests/s", "requests", "p99 ms", "seconds to grow", "seconds to shrink"),
                  [(str(rate), str(requests["ended"]), f"{requests['latency']['p99_us'] / 1000:.0f}", f"{grown:.0f}",

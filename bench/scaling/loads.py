@@ -2,9 +2,11 @@
 
 import contextlib
 import dataclasses
+import json
 import subprocess
 import time
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from typing import Any
 
 from scaling import redis_load
 from scaling.clusters import Member, cpu_seconds, wait_until
@@ -38,6 +40,29 @@ class Cost:
 def generator(binary: str, members: Sequence[Member], *words: str) -> list[str]:
     """The command of the gRPC load generator."""
     return [binary, "bench", *words, "--endpoint", ",".join(it.node.addresses["grpc"] for it in members)]
+
+
+def report_of(binary: str, members: Sequence[Member], *words: str) -> dict[str, Any]:
+    """Runs the gRPC load generator to its end."""
+    done = subprocess.run(generator(binary, members, *words, "--output=json"), check=True, capture_output=True)
+    return dict(json.loads(done.stdout))
+
+
+def print_failures(result: Mapping[str, Any]) -> None:
+    for failures in result["failures"]:
+        print(f"  {failures['count']} requests: {failures['code']} {failures['reason']}", flush=True)
+
+
+def local_share(members: Sequence[Member], wait: Callable[[], object]) -> float:
+    """The share of the reads during `wait` that have needed no message between nodes."""
+    def counts() -> list[float]:
+        scraped = [it.metrics() for it in members]
+        return [sum(it.total(name) for it in scraped) for name in ("local_reads_total", "nonlocal_reads_total")]
+
+    before = counts()
+    wait()
+    local, nonlocal_reads = (last - first for first, last in zip(before, counts(), strict=True))
+    return local / (local + nonlocal_reads)
 
 
 def request_timeout(quota: float) -> str:

@@ -3,15 +3,17 @@
 import contextlib
 import dataclasses
 import itertools
+import pathlib
 import re
-import time
 from collections.abc import Callable, Iterator
 
+import launcher
+import servers
 from clustering import systems
 from clustering.delay import LOOPBACK
 
 from scaling import loads, redis_load
-from scaling.clusters import ROUTED, Cluster, cpu_seconds
+from scaling.clusters import ROUTED, Cluster, Containers, cpu_seconds, docker, wait_until
 from scaling.curves import median, ratio
 from scaling.loads import Cost
 from scaling.report import Report
@@ -21,8 +23,9 @@ LOCAL, QUORUM = "local reads", "quorum reads"
 REPETITIONS = 7
 SECONDS = 1
 WARM_UP_SECONDS = 0.2
-# Time for new nodes to settle their slots, which permits wait for.
-CATCH_UP_SECONDS = 5
+CATCH_UP_SECONDS = 4
+# Cores per server. With more, the load generator would limit the throughput.
+QUOTA = 0.15
 
 
 @dataclasses.dataclass(frozen=True)
@@ -59,6 +62,37 @@ def valkey_clusters(stack: contextlib.ExitStack) -> dict[str, System]:
     return started
 
 
+def contained_valkey(containers: Containers) -> System:
+    """A primary with two replicas, each in a container. Clients read at the primary."""
+    program = pathlib.Path(servers.Redis("valkey").programs["redis-server"]).resolve()
+    started = [systems.Route(LOOPBACK, (LOOPBACK.host, servers.free_port())) for _ in range(COPIES)]
+    for index, route in enumerate(started):
+        settings = ["--bind", LOOPBACK.host, "--port", str(route.server[1]), "--save", "", "--repl-diskless-sync-delay", "0",
+                    *(["--replicaof", *map(str, started[0].server)] if index else [])]
+        docker("run", "--detach", *containers.container(f"valkey-{index}", str(program.parent.parent)), str(program), *settings)
+
+    def has_replicas() -> bool:
+        with contextlib.suppress(ConnectionError):
+            return str(started[0].info("replication")).count("state=online") == COPIES - 1
+        return False
+
+    wait_until("Valkey has its replicas", has_replicas, systems.TIMEOUT_SECONDS)
+    routes = redis_load.evenly([started[0].server])
+    redis_load.fill(routes)
+    processes = [docker("inspect", "--format={{.State.Pid}}", it) for it in containers.names[-COPIES:]]
+    return System(routes, lambda: launcher.cpu_seconds(*map(int, processes)))
+
+
+def at_equal_quota(binary: str) -> dict[str, list[Cost]]:
+    with contextlib.ExitStack() as stack:
+        containers = Containers(binary, stack)
+        members = containers.add(COPIES)
+        compared = {LOCAL: System(loads.Target(binary, [members], is_routed=False).routes, lambda: cpu_seconds(members)),
+                    "Valkey": contained_valkey(containers)}
+        containers.limit(QUOTA)
+        return alternate(compared, "GET")
+
+
 def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
     """Measures the systems in turn, each with the same number of connections."""
     costs: dict[str, list[Cost]] = {name: [] for name in compared}
@@ -66,6 +100,9 @@ def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
         runs = {name: stack.enter_context(redis_load.connected(it.routes, shape,
                                                                redis_load.OUTSTANDING * COPIES // len(set(it.routes))))
                 for name, it in compared.items()}
+        # Nodes ask for permits and confirm their copies only while they get reads.
+        for run in runs.values():
+            run(CATCH_UP_SECONDS)
         for _, (name, run) in itertools.product(range(REPETITIONS), runs.items()):
             run(WARM_UP_SECONDS)
             costs[name].append(loads.timed(run, compared[name].cpu_seconds, SECONDS))
@@ -79,18 +116,21 @@ def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]
         with contextlib.ExitStack() as stack:
             compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_clusters)
                         for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | start(stack)
-            time.sleep(CATCH_UP_SECONDS)
             for shape in shapes:
                 yield shape, baseline, alternate(compared, shape)
+
+
+def rows_of(load: str, costs: dict[str, list[Cost]]) -> list[tuple[str, ...]]:
+    return [(load, name, f"{median(it, 'throughput'):.0f}", f"{median(it, 'cpu_micros'):.2f}") for name, it in costs.items()]
 
 
 def measure(report: Report, binary: str) -> None:
     rows = []
     for shape, baseline, costs in comparisons(binary):
-        rows += [(shape, name, f"{median(it, 'throughput'):.0f}", f"{median(it, 'cpu_micros'):.2f}")
-                 for name, it in costs.items()]
+        rows += rows_of(shape, costs)
         field, figure, judge = ("cpu_micros", "CPU per", report.at_most) if baseline == "Valkey" else (
             "throughput", "throughput at", report.at_least)
-        local, quorum = (ratio(costs[name], costs[baseline], field) for name in (LOCAL, QUORUM))
-        judge(f"{LOCAL}: {figure} {shape} / {baseline}", local, 1, quorum)
-    report.table("Reads on three nodes", ("load", "system", "requests/s", "CPU µs"), rows)
+        judge(f"{LOCAL}: {figure} {shape} / {baseline}", ratio(costs[LOCAL], costs[baseline], field), 1)
+    load, costs = f"GET with {QUOTA} cores per server", at_equal_quota(binary)
+    report.at_least(f"{LOCAL}: throughput of {load} / Valkey", ratio(costs[LOCAL], costs["Valkey"], "throughput"), 2)
+    report.table("Reads on three nodes", ("load", "system", "requests/s", "CPU µs"), rows + rows_of(load, costs))
