@@ -64,7 +64,8 @@ def await_settled(members: Sequence[Member]) -> None:
 class Cluster:
     """Starts nodes one after another, with the first as their seed. They end with `stack`. `has_defaults` omits FLAGS."""
 
-    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = (), *, has_defaults: bool = False) -> None:
+    def __init__(self, binary: str, stack: contextlib.ExitStack, flags: Sequence[str] = (), *,
+                 has_defaults: bool = False) -> None:
         self.binary, self.stack = str(pathlib.Path(binary).resolve()), stack
         self.flags = flags if has_defaults else [*FLAGS, *flags]
         self.folder = pathlib.Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="shard-cache-")))
@@ -118,7 +119,8 @@ class Containers(Cluster):
         self.stack.callback(docker, "rm", "--force", self.names[-1])
         # A dynamically linked binary needs the libraries of the host.
         shared = [it for it in (path, "/lib", "/lib64") if pathlib.Path(it).exists()]
-        return ["--name", self.names[-1], "--network=host", *self.quota, *(f"--volume={it}:{it}:ro" for it in shared), self.image]
+        volumes = (f"--volume={it}:{it}:ro" for it in shared)
+        return ["--name", self.names[-1], "--network=host", *self.quota, *volumes, self.image]
 
     def start(self, name: str, arguments: Sequence[str]) -> Member:
         run = ["docker", "run", *self.container(name, self.binary), self.binary, *arguments]

@@ -66,7 +66,8 @@ def between_zones(report: Report, binary: str) -> None:
     rows, rates, medians = [], {}, {}
     with delay.machines(NODES, ROUND_TRIP_MS) as machines:
         for reads in ("local", "quorum"):
-            with systems.healthy_nodes(binary, machines, f"--set=client.quorum.reads={reads}") as nodes, machines[0].entered():
+            setting = f"--set=client.quorum.reads={reads}"
+            with systems.healthy_nodes(binary, machines, setting) as nodes, machines[0].entered():
                 result = report_of(binary, [Member(nodes[0], nodes[0].process.pid)], "mixed", "--keys=10000",
                                    "--concurrency=16", "--warm-up=2s", MEASURED)
             rates[reads], medians[reads] = result["all"]["throughput"], result["reads"]["latency"]["p50_us"] / 1000
@@ -74,7 +75,8 @@ def between_zones(report: Report, binary: str) -> None:
     report.table(f"16 gRPC clients with 90 % reads, at a round trip of {ROUND_TRIP_MS} ms",
                  ("system", "requests/s", "p50 of reads, ms"), rows)
     report.at_most(f"{ROUND_TRIP_MS} ms between zones: p50 of reads, ms", medians["local"], 1)
-    report.at_least(f"{ROUND_TRIP_MS} ms between zones: throughput of local reads / quorum reads", rates["local"] / rates["quorum"], 4)
+    report.at_least(f"{ROUND_TRIP_MS} ms between zones: throughput of local reads / quorum reads",
+                    rates["local"] / rates["quorum"], 4)
 
 
 def measure(report: Report, binary: str, keys: int) -> None:

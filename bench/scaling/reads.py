@@ -69,7 +69,8 @@ def contained_valkey(containers: Containers) -> System:
     for index, route in enumerate(started):
         settings = ["--bind", LOOPBACK.host, "--port", str(route.server[1]), "--save", "", "--repl-diskless-sync-delay", "0",
                     *(["--replicaof", *map(str, started[0].server)] if index else [])]
-        docker("run", "--detach", *containers.container(f"valkey-{index}", str(program.parent.parent)), str(program), *settings)
+        container = containers.container(f"valkey-{index}", str(program.parent.parent))
+        docker("run", "--detach", *container, str(program), *settings)
 
     def has_replicas() -> bool:
         with contextlib.suppress(ConnectionError):
