@@ -73,9 +73,11 @@ fn check(explain: &Explain) {
     assert_eq!(sum, explain.total_micros, "{explain:?}");
 }
 
-/// Settings with which gossip takes long to declare a node down.
+/// Settings with which gossip takes long to declare a node down, and each read asks other owners.
 fn patient() -> Options {
-    Options::default().setting("server.gossip.profile", "wan")
+    Options::default()
+        .setting("server.gossip.profile", "wan")
+        .setting("client.quorum.reads", "quorum")
 }
 
 fn owner<'a>(explain: &'a Explain, node: &str) -> &'a OwnerAnswer {

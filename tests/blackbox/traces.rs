@@ -136,9 +136,11 @@ fn check_tree(spans: &[Span], server: &str, quorum: &str, replica: &str) -> BTre
 #[tokio::test]
 async fn a_request_is_one_trace_across_the_nodes_that_take_part() {
     let collector = Collector::start().await;
-    // Hedging is off, because on a slow machine a read would ask a further owner, which adds spans.
+    // Hedging is off, because on a slow machine a read would ask a further owner, which adds spans. A local read
+    // would ask none.
     let options = traced(&collector)
         .setting("telemetry.traces.ratio", 0)
+        .setting("client.quorum.reads", "quorum")
         .setting("client.hedging.enabled", false);
     let cluster = Cluster::start(3, options).await;
     let mut client = grpc(&cluster[0]).await;
