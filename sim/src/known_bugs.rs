@@ -117,9 +117,9 @@ const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::HintBeyondExpiry, 0, 30),
     (PlantedBug::WrongBase, 0, 30),
     (PlantedBug::PromisesNotCopied, 23, 60),
-    (PlantedBug::OvertakenServed, 29, 60),
-    (PlantedBug::DoubtServed, 53, 60),
-    (PlantedBug::DoubtStored, 29, 60),
+    (PlantedBug::OvertakenServed, 5, 60),
+    (PlantedBug::DoubtServed, 47, 60),
+    (PlantedBug::DoubtStored, 35, 60),
 ];
 
 const LARGE_VALUES: &str = "large-values.yaml";

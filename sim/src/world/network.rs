@@ -120,10 +120,12 @@ impl Network {
         *place = path;
     }
 
-    /// Sets every path. Call it only while no path is cut: unlike `set`, it does not trigger the retransmission of the
-    /// segments that a cut held back.
+    /// Sets every path.
     pub fn set_all(&mut self, path: Path) {
-        self.paths.iter_mut().flatten().for_each(|it| *it = path);
+        for place in self.paths.iter_mut().flatten() {
+            self.healed |= place.cut && !path.cut;
+            *place = path;
+        }
     }
 
     /// Random delay between the end of a cut and the retransmission.
