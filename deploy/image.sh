@@ -30,6 +30,9 @@ mkdir -p "$stage/root/tmp" "$stage/root/etc" "$stage/data"
 # Keep the symbol table for profilers. Remove the debug information of `make build DEBUG=1`, and the labels of data.
 strip --strip-debug --wildcard --strip-symbol='GCC_except_table*' --strip-symbol='anon.*' \
     -o "$stage/root/shard-cache" "$binary"
+# The linker merges identical functions, and a profiler shows only one of their names.
+nm "$binary" | awk '$2 ~ /^[tT]$/ && seen[$1]++ { print $3 }' >"$stage/aliases"
+objcopy --strip-symbols="$stage/aliases" "$stage/root/shard-cache"
 echo 'nonroot:x:65532:65532::/tmp:/shard-cache' >"$stage/root/etc/passwd"
 echo 'nonroot:x:65532:' >"$stage/root/etc/group"
 chmod 755 "$stage/root" "$stage/root/etc" "$stage/root/shard-cache"
