@@ -29,6 +29,14 @@ use crate::{
     tls::Tls,
 };
 
+/// The pauses before the repetitions of a call that a closing connection has not processed. The first repetition can still get the
+/// same connection.
+const REPEAT_PAUSES: [Duration; 3] = [
+    Duration::ZERO,
+    Duration::from_millis(2),
+    Duration::from_millis(20),
+];
+
 /// The result of a call, and how the node executed it.
 #[derive(Debug)]
 pub struct Explained<T> {
@@ -518,15 +526,23 @@ impl Client {
         let timeout = options.timeout.unwrap_or(self.timeout);
         let budget = Budget::start(timeout);
         let Some(owners) = &self.owners else {
-            let answer = self
-                .call_at(&self.node, subject, message.clone(), timeout, &send)
-                .await;
-            return match &answer {
-                Err((error, _)) if error.is_unprocessed() && budget.left() >= timeout / 2 => {
-                    Box::pin(self.call_at(&self.node, subject, message, budget.left(), &send)).await
+            let (mut pauses, mut left) = (REPEAT_PAUSES.into_iter(), timeout);
+            loop {
+                let answer = self
+                    .call_at(&self.node, subject, message.clone(), left, &send)
+                    .await;
+                let is_repeatable = matches!(&answer, Err((error, _)) if error.is_unprocessed());
+                let Some(pause) = pauses
+                    .next()
+                    .filter(|it| is_repeatable && budget.left() >= timeout / 2 + *it)
+                else {
+                    return answer;
+                };
+                if !pause.is_zero() {
+                    Box::pin(tokio::time::sleep(pause)).await;
                 }
-                _ => answer,
-            };
+                left = budget.left();
+            }
         };
         let node = owners.choose(subject.key, None);
         let node = node.unwrap_or_else(|| Arc::clone(&self.node));

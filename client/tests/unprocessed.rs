@@ -83,8 +83,8 @@ async fn write(client: &Client) -> ClientError {
 async fn a_call_on_a_refused_stream_was_not_applied() {
     let (mut stream, client) = connected(&[]).await;
     let server = async {
-        // The client repeats the call once.
-        for _ in 0..2 {
+        // The client repeats the call three times.
+        for _ in 0..4 {
             let id = request(&mut stream).await;
             send(&mut stream, RST_STREAM, id, &REFUSED_STREAM.to_be_bytes()).await;
         }
