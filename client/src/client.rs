@@ -19,7 +19,7 @@ use tonic::{Code, Request, Response, Status};
 
 use crate::{
     authorized::{Authorized, Credentials},
-    deadline::{Budget, SendTracker, bounded, bounded_explained, request},
+    deadline::{Budget, SendTracker, bounded, bounded_explained, pause, request},
     error::ClientError,
     node::{Cache, Node},
     options::{ClientOptions, REPORT_BYTES_MAX, Routing, TlsOptions},
@@ -532,14 +532,14 @@ impl Client {
                     .call_at(&self.node, subject, message.clone(), left, &send)
                     .await;
                 let is_repeatable = matches!(&answer, Err((error, _)) if error.is_unprocessed());
-                let Some(pause) = pauses
+                let Some(time) = pauses
                     .next()
                     .filter(|it| is_repeatable && budget.left() >= timeout / 2 + *it)
                 else {
                     return answer;
                 };
-                if !pause.is_zero() {
-                    Box::pin(tokio::time::sleep(pause)).await;
+                if !time.is_zero() {
+                    Box::pin(pause(time)).await;
                 }
                 left = budget.left();
             }
