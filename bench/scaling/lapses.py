@@ -21,6 +21,8 @@ RECOVERED_SECONDS = 3
 SHARE_OF_PEAK = 0.7
 # Longer than a permit, and shorter than the deadline of a request.
 PAUSE_SECONDS = 0.2
+# With more threads than cores, nodes stall each other, and shed requests without any fault.
+ONE_THREAD = "--set=server.threads=1"
 FAULTS = {"crash": signal.SIGKILL, "freeze": signal.SIGSTOP}
 
 
@@ -34,22 +36,21 @@ def paced(members: Sequence[Member], shape: str, seconds: float) -> None:
 
 
 def failed_reader(report: Report, binary: str, fault: str) -> Sequence[str]:
-    """Each node reads 16 000 keys per second, which is enough to ask for permits."""
+    """The reader reads 16 000 keys per second, which is enough to ask for permits."""
     with contextlib.ExitStack() as stack:
         pool = stack.enter_context(concurrent.futures.ThreadPoolExecutor())
-        *healthy, reader = Cluster(binary, stack, has_defaults=True).add(NODES)
+        *healthy, reader = Cluster(binary, stack, [ONE_THREAD], has_defaults=True).add(NODES)
         redis_load.fill(redis_load.evenly([it.node.client() for it in healthy]))
         # This load ends with an error when its node does.
         pool.submit(paced, [reader], "MGET", WARM_UP_SECONDS + SECONDS)
-        others = [pool.submit(paced, healthy, shape, WARM_UP_SECONDS + SECONDS) for shape in ("MGET", "SET")]
+        redis = pool.submit(paced, healthy[:1], "90 % GET", WARM_UP_SECONDS + SECONDS)
         grpc = pool.submit(report_of, binary, healthy, "set", f"--rate={WRITES_PER_SECOND}",
                            f"--warm-up={WARM_UP_SECONDS}s", f"--duration={SECONDS}s")
         time.sleep(WARM_UP_SECONDS + CALM_SECONDS)
         if not reader.metrics().total("local_read_slots"):
             raise RuntimeError("the node has no permits before its fault")
         reader.node.process.send_signal(FAULTS[fault])
-        for load in others:
-            load.result()
+        redis.result()
         result = grpc.result()
     print_failures(result)
     writes = result["all"]

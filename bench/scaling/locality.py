@@ -2,46 +2,57 @@
 
 import concurrent.futures
 import contextlib
+import itertools
+import json
+import random
 import signal
+import subprocess
 import time
-from collections.abc import Sequence
 
 import servers
 from clustering import delay, systems
 
 from scaling.clusters import Cluster, Member
-from scaling.loads import local_share, report_of
+from scaling.loads import generator, local_share, report_of, running
 from scaling.report import Report
 
 NODES = 3
 WARM_UP, MEASURED = "--duration=5s", "--duration=3s"
 ROUND_TRIP_MS = 2
+ZIPF_KEYS, ZIPF_EXPONENT, SAMPLES = 1_000_000, 0.99, 2000
 PAUSE_SECONDS, RECOVERY_SECONDS = 0.3, 3
-
-
-def share_of(binary: str, members: Sequence[Member], *words: str) -> tuple[float, float]:
-    """The share of local reads and the hit ratio of a load, after it has filled the cache and warmed it up."""
-    report_of(binary, members, *words, WARM_UP)
-    reads: dict[str, float] = {}
-    measured = *words, "--load=false", "--seed=2", "--warm-up=0s", MEASURED
-    share = local_share(members, lambda: reads.update(report_of(binary, members, *measured)["reads"]))
-    return share, reads["hits"] / reads["ok"]
 
 
 def mixed(report: Report, binary: str) -> None:
     with contextlib.ExitStack() as stack:
-        share, _ = share_of(binary, Cluster(binary, stack).add(NODES), "mixed")
+        members = Cluster(binary, stack).add(NODES)
+        report_of(binary, members, "mixed", WARM_UP)
+        share = local_share(members, lambda: report_of(binary, members, "mixed", "--load=false", "--seed=2", MEASURED))
     report.at_least("90 % reads: share of local reads", share, 0.95)
 
 
+def path_of_hit(binary: str, member: Member, number: int) -> str | None:
+    """Reads a key of the load generator with `explain`. Returns None for a miss."""
+    endpoint = member.node.addresses["grpc"]
+    command = [binary, "get", f"bench-{number:026}", "--explain", "--output=json", "--endpoint", endpoint]
+    read = json.loads(subprocess.run(command, check=False, stdout=subprocess.PIPE).stdout)
+    return str(read["explain"]["read_path"]) if read["found"] else None
+
+
 def full_cache(report: Report, binary: str) -> None:
-    """The result is a lower bound, because it counts each read that is not local as a hit."""
+    """Samples reads beside the load, because the metrics of local reads do not tell hits from misses."""
+    weights = [rank ** -ZIPF_EXPONENT for rank in range(1, ZIPF_KEYS + 1)]
+    numbers = random.Random(0).choices(range(ZIPF_KEYS), weights, k=SAMPLES)
     with contextlib.ExitStack() as stack:
         members = Cluster(binary, stack, ["--set=server.cache.max_memory=64MiB"]).add(NODES)
-        share, hit_ratio = share_of(binary, members, "mixed", "--distribution=zipf", "--keys=1000000")
+        words = "mixed", "--distribution=zipf", f"--zipf-exponent={ZIPF_EXPONENT}", f"--keys={ZIPF_KEYS}"
+        report_of(binary, members, *words, WARM_UP)
+        with running(generator(binary, members, *words, "--load=false", "--seed=2", "--duration=1h")):
+            paths = [path_of_hit(binary, member, number) for member, number in zip(itertools.cycle(members), numbers)]
         if not all(it.metrics().total("evictions_total") for it in members):
             raise RuntimeError("a node has evicted nothing")
-    report.at_least("90 % reads in a full cache: share of local hits", 1 - (1 - share) / hit_ratio, 0.9)
+    report.at_least("90 % reads in a full cache: share of local hits",
+                    paths.count("local") / (SAMPLES - paths.count(None)), 0.9)
 
 
 def after_pause(report: Report, binary: str, keys: int) -> None:
