@@ -4,8 +4,8 @@
 Fails on any error in the browser's console, and on any request to another host. Needs Chromium (Debian: chromium) and
 openssl. Exit codes: 0 passed, 1 failed, 77 Chromium is not installed.
 
-Do not start or stop containers meanwhile. If a network address of the machine changes, Chromium aborts requests with
-ERR_NETWORK_CHANGED, even on loopback.
+If a network address of the machine changes, Chromium aborts requests with ERR_NETWORK_CHANGED, even on loopback. The checks
+therefore run in their own network namespace, which needs `unshare` and `ip`. Without one, do not start or stop containers meanwhile.
 """
 
 import argparse
@@ -406,6 +406,14 @@ def run_checks(binary: str, chromium: str, screenshots: pathlib.Path) -> list[bo
         return [*results, passes(users_sign_in_over_tls, visitor, cluster)]
 
 
+def namespace_prefix() -> list[str]:
+    """Returns the words that run a command in a new network namespace, or none if this machine cannot create one."""
+    prefix = ["unshare", "--net", *(["--map-root-user"] if os.geteuid() else []),
+              "sh", "-c", 'PATH=$PATH:/usr/sbin:/sbin ip link set lo up && exec "$@"', "sh"]
+    works = shutil.which("unshare") and subprocess.run([*prefix, "true"], check=False).returncode == 0
+    return prefix if works else []
+
+
 def main() -> int:
     target = run.binary().parent.parent
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
@@ -419,7 +427,8 @@ def main() -> int:
         return 77
     if not arguments.own_python:
         python = run.virtual_environment(target / "python-console", pathlib.Path(__file__).with_name("requirements.txt"))
-        return subprocess.run([python, __file__, "--own-python", *sys.argv[1:]], check=False).returncode
+        command = [*namespace_prefix(), str(python), __file__, "--own-python", *sys.argv[1:]]
+        return subprocess.run(command, check=False).returncode
     arguments.screenshots.mkdir(parents=True, exist_ok=True)
     results = run_checks(arguments.binary, chromium, arguments.screenshots)
     print(f"{results.count(True)} passed, {results.count(False)} failed")
