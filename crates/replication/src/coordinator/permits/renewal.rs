@@ -1,7 +1,7 @@
 //! Asks for permits while this node has reads, and publishes the slots that it may read locally. All times are boot times, which
 //! include suspensions of the machine.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use futures_util::{StreamExt as _, future::join_all, stream::FuturesUnordered};
 use shard_cache_membership::identity::NodeId;
@@ -13,7 +13,11 @@ use crate::{
     key::Slot,
     local_reads::{Readable, Sharing},
     permits::{Demand, PERMIT_TIME, PermitMessage, PermitReply, Permits, RENEWAL_INTERVAL},
+    ring::slot_snapshot::SlotSnapshot,
 };
+
+/// After a slot has changed, a node asks for permits when no further slot has changed for this time.
+const STABLE_TIME: Duration = Duration::from_millis(200);
 
 /// The permits for one set of configurations.
 struct Terms {
@@ -53,10 +57,20 @@ impl PermitCoordinator {
                     )
                     .await;
                 }
-                // While slots move, the configurations change more often than this.
                 clock.sleep(RENEWAL_INTERVAL).await;
+                self.await_stable_slots(Arc::clone(&terms.sharing.snapshot))
+                    .await;
             }
             reader.set_reading(false);
+        }
+    }
+
+    /// Waits while slots move. Each new set of configurations costs this node and its grantors a pass over all slots.
+    async fn await_stable_slots(&self, mut seen: Arc<SlotSnapshot>) {
+        let slots = &self.context.map.snapshot;
+        while !slots.is_published(&seen) {
+            seen = slots.load();
+            self.context.clock.sleep(STABLE_TIME).await;
         }
     }
 
