@@ -6,7 +6,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     key::{Database, Slot},
     ring::{SlotConfiguration, slot::Vote},
-    store::{AccessCount, KeyPage, KeysWanted, Lacking},
+    store::{AccessCount, DatabaseLease, KeyPage, KeysWanted, Lacking},
     version::{Stamp, Version},
 };
 
@@ -40,6 +40,17 @@ pub enum SurveyKind {
     /// Uses the journal with this id. This survey lists no slots. Its result has a [page](crate::store::JournalPage) in `keys`,
     /// and the number of that page in `count`, which is 0 without the journal.
     Journal(u64, JournalStep),
+    /// Uses a database lease. This survey lists no slots. Its result has the places of the phantoms in `digests`. Its `count` is 0 if
+    /// the lease has ended, and otherwise 1.
+    DatabaseLease(DatabaseLease, LeaseStep),
+}
+
+/// What a transaction that flushes asks of each node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LeaseStep {
+    Begin,
+    Renew,
+    End,
 }
 
 /// What a backup asks of each node. `docs/internals/import-backup.md` has the protocol.

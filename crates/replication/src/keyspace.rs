@@ -6,12 +6,15 @@
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
+//! - `members`: asks all members. `database_lease`: keeps other clients out of the databases that a transaction flushes.
 
 mod backup;
 mod copies;
 mod count;
 mod cursor;
+mod database_lease;
 mod flush;
+mod members;
 mod query;
 mod scan;
 mod tally;
@@ -25,6 +28,7 @@ use bytes::Bytes;
 pub use self::{
     backup::{BackupError, ChangedKeys, Cut},
     copies::Copies,
+    database_lease::LeasedDatabases,
 };
 use crate::{
     clock::Monotonic,

@@ -1205,8 +1205,8 @@ pub struct Reply {
     #[prost(bool, tag = "14")]
     pub overwritten: bool,
     /// For OK to a PermitMessage.
-    #[prost(message, optional, tag = "15")]
-    pub permit: ::core::option::Option<PermitReply>,
+    #[prost(message, optional, boxed, tag = "15")]
+    pub permit: ::core::option::Option<::prost::alloc::boxed::Box<PermitReply>>,
 }
 /// Nested message and enum types in `Reply`.
 pub mod reply {
@@ -1820,11 +1820,66 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12, 14, 13")]
+    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12, 14, 13, 16")]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
 pub mod survey_request {
+    /// The receiver refuses other changes in the databases, and notes the phantoms: keys that still get a value or a lock.
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct DatabaseLease {
+        #[prost(message, optional, tag = "1")]
+        pub holder: ::core::option::Option<super::Ballot>,
+        #[prost(uint32, repeated, tag = "2")]
+        pub databases: ::prost::alloc::vec::Vec<u32>,
+        /// How long the receiver refuses changes after this request, in milliseconds.
+        #[prost(uint32, tag = "3")]
+        pub millis: u32,
+        #[prost(enumeration = "database_lease::Step", tag = "4")]
+        pub step: i32,
+    }
+    /// Nested message and enum types in `DatabaseLease`.
+    pub mod database_lease {
+        #[derive(
+            Clone,
+            Copy,
+            Debug,
+            PartialEq,
+            Eq,
+            Hash,
+            PartialOrd,
+            Ord,
+            ::prost::Enumeration
+        )]
+        #[repr(i32)]
+        pub enum Step {
+            Renew = 0,
+            Begin = 1,
+            End = 2,
+        }
+        impl Step {
+            /// String value of the enum field names used in the ProtoBuf definition.
+            ///
+            /// The values are not transformed in any way and thus are considered stable
+            /// (if the ProtoBuf definition does not change) and safe for programmatic use.
+            pub fn as_str_name(&self) -> &'static str {
+                match self {
+                    Self::Renew => "STEP_RENEW",
+                    Self::Begin => "STEP_BEGIN",
+                    Self::End => "STEP_END",
+                }
+            }
+            /// Creates an enum from field names used in the ProtoBuf definition.
+            pub fn from_str_name(value: &str) -> ::core::option::Option<Self> {
+                match value {
+                    "STEP_RENEW" => Some(Self::Renew),
+                    "STEP_BEGIN" => Some(Self::Begin),
+                    "STEP_END" => Some(Self::End),
+                    _ => None,
+                }
+            }
+        }
+    }
     /// A journal has the keys that have changed on the receiver since the sender has last taken them.
     #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct Journal {
@@ -1930,6 +1985,9 @@ pub mod survey_request {
         /// Use the journal of a backup. The request lists no slots. Since protocol 21.
         #[prost(message, tag = "13")]
         Journal(Journal),
+        /// Use the lease of a transaction that flushes. The request lists no slots. Since protocol 21.
+        #[prost(message, tag = "16")]
+        DatabaseLease(DatabaseLease),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1951,12 +2009,14 @@ pub struct SurveyResponse {
     #[prost(fixed64, optional, tag = "6")]
     pub next_cursor: ::core::option::Option<u64>,
     /// The approximate number of keys. For a journal: the number of this page of its keys, from 1, or 0 without the journal.
+    /// For a database lease: 1, or 0 if it has ended.
     #[prost(uint64, tag = "7")]
     pub count: u64,
     /// For a flush: the highest ballot that was promised for any key.
     #[prost(message, optional, tag = "8")]
     pub promised: ::core::option::Option<Ballot>,
     /// For a seal: the digest of each slot's values. For a count: 32 bits of each slot's digest, and its number of keys.
+    /// For a database lease: the positions of its phantoms.
     #[prost(fixed64, repeated, tag = "9")]
     pub digests: ::prost::alloc::vec::Vec<u64>,
     /// For a seal: the timestamp of each slot's cutoff, or 0.

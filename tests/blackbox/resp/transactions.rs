@@ -159,6 +159,64 @@ async fn readers_see_exactly_one_of_two_concurrently_reloaded_tables() {
     .await;
 }
 
+/// Reloads a table while another client creates pairs of keys, and reads the table's generation after each pair.
+async fn reload_beside_inserts(cluster: &Cluster, table_keys: usize) {
+    let mut loader = Connection::to(&cluster[0]).await;
+    let mut writer = Connection::to(cluster.nodes().last().expect("a node")).await;
+    let (mut pairs, mut sizes) = (0, Vec::new());
+    for generation in 1..=4 {
+        let table = on_keys("MSET", 0..table_keys, Some("1"));
+        loader.expect(table, "+OK\r\n").await;
+        let reload = async {
+            let commands =
+                format!("MULTI\r\nFLUSHDB\r\nSET generation {generation}\r\nDBSIZE\r\nEXEC\r\n");
+            let replies = "+OK\r\n+QUEUED\r\n+QUEUED\r\n+QUEUED\r\n*3\r\n+OK\r\n+OK\r\n";
+            loader.expect(commands, replies).await;
+            sizes.push(loader.next_line().await);
+        };
+        let (mut inserted, mut is_reloaded) = (Vec::new(), false);
+        read_during(reload, async || {
+            pairs += 1;
+            let command = format!("MSET left{pairs} 1 right{pairs} 1");
+            assert_eq!(writer.line(&command).await, "+OK");
+            // A read waits for the flush, so most pairs have none.
+            let began_after = is_reloaded;
+            let is_read = pairs % 16 == 0;
+            is_reloaded |= is_read && numbers(&mut writer, ["generation"]).await == [generation];
+            inserted.push((pairs, began_after, is_read && !is_reloaded));
+        })
+        .await;
+        let mut has_survivor = false;
+        for (pair, began_after, ended_before) in inserted {
+            let keys = [format!("left{pair}"), format!("right{pair}")];
+            let [left, right] = numbers(&mut writer, [&keys[0], &keys[1]]).await;
+            assert_eq!(left, right, "half of pair {pair} was deleted");
+            has_survivor |= left == 1;
+            assert!(
+                !(has_survivor && ended_before),
+                "a pair up to {pair} has survived a later flush"
+            );
+            assert!(
+                left == 1 || !(has_survivor || began_after),
+                "an earlier flush has deleted pair {pair}"
+            );
+        }
+        assert!(has_survivor, "the last pair follows the flush");
+    }
+    assert_eq!(sizes, [":1"; 4]);
+}
+
+#[tokio::test]
+async fn a_flush_in_a_transaction_is_serializable_with_inserts() {
+    reload_beside_inserts(&small_cluster(3).await, 1200).await;
+}
+
+#[tokio::test]
+async fn a_flush_in_a_transaction_is_serializable_with_inserts_on_one_node() {
+    // Above 2048 keys, the transaction runs on a separate thread, so the node serves the other client meanwhile.
+    reload_beside_inserts(&small_cluster(1).await, 2500).await;
+}
+
 #[tokio::test]
 async fn an_mget_of_several_megabytes_shows_one_moment() {
     let (cluster, page) = (small_cluster(3).await, "p".repeat(40_000));

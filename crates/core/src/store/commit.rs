@@ -226,7 +226,7 @@ fn check(
     }
     let now_millis = version.stamp.millis();
     let state = shard.key_state(probe, version, now_millis);
-    if !shard.leases.admit(probe.position, holder, now_millis) {
+    if !shard.leases.admit(probe, holder, now_millis) {
         Err(NotCommitted::Conflict)
     } else if !matches!(state.version_order, VersionOrder::Higher)
         || shard.promise_of(probe).is_some()

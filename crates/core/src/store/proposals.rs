@@ -126,7 +126,7 @@ impl Store {
                 shard.touch(&probe);
                 continue;
             };
-            if !shard.leases.is_free(probe.position, holder, now_millis) {
+            if !shard.leases.is_free(&probe, holder, now_millis) {
                 return Err(NotPromised::Leased);
             }
             let order = shard.key_state(&probe, ballot, 0).version_order;
@@ -137,7 +137,7 @@ impl Store {
         for (key, list) in keys.filter_map(|it| Some((it.key, it.list?))) {
             let probe = self.probe(key);
             let shard = shards.of(self, &probe);
-            shard.leases.acquire(probe.position, holder, now_millis);
+            shard.leases.acquire(&probe, holder, now_millis);
             shard.promise_with_receipts(&probe, list.ballot, now_millis);
             shard.lock(&probe, holder.id);
         }

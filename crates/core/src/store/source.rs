@@ -95,9 +95,7 @@ pub(super) fn rejection(
     now_millis: u64,
 ) -> Option<Applied> {
     match (version_order, source) {
-        (VersionOrder::Higher, Source::Client)
-            if !shard.leases.admit(probe.position, None, now_millis) =>
-        {
+        (VersionOrder::Higher, Source::Client) if !shard.leases.admit(probe, None, now_millis) => {
             Some(Applied::Leased)
         }
         (order, Source::Proposal(list, base)) => {

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use super::{Holder, Lookup, NotPromised, Store, entry::Probe, shard::Shard};
-use crate::{key::Key, receipts::ReceiptList, sync::lock, version::Version};
+use super::{DatabaseLease, Holder, Lookup, NotPromised, Store, entry::Probe, shard::Shard};
+use crate::{key::Key, receipts::ReceiptList, survey::LeaseStep, sync::lock, version::Version};
 
 impl Store {
     /// Grants the lease of a key to a transaction, and reads the key. An intent is a hit.
@@ -14,7 +14,7 @@ impl Store {
     pub fn lease(&self, key: &Key, holder: Holder, now_millis: u64) -> Result<Lookup, NotPromised> {
         let probe = self.probe(key);
         let mut shard = lock(self.shard(probe.position.slot()));
-        if !shard.leases.acquire(probe.position, holder, now_millis) {
+        if !shard.leases.acquire(&probe, holder, now_millis) {
             return Err(NotPromised::Leased);
         }
         match shard.promise_of(&probe) {
@@ -64,6 +64,30 @@ impl Store {
         }
         shard.unlock(&probe, holder.id);
         read_any(&mut shard, &probe, now_millis, false)
+    }
+
+    /// Begins, renews or ends a database lease. Returns the [places](Self::place_of) of its phantoms, or `None` if the lease has
+    /// ended.
+    pub fn lease_databases(
+        &self,
+        lease: &DatabaseLease,
+        step: LeaseStep,
+        now_millis: u64,
+    ) -> Option<Vec<u64>> {
+        let (mut places, mut has_ended) = (Vec::new(), false);
+        for shard in &self.shards {
+            let leases = &mut lock(shard).leases.databases;
+            match step {
+                LeaseStep::Begin => leases.begin(lease, now_millis),
+                LeaseStep::Renew => {}
+                LeaseStep::End => leases.end(lease.holder),
+            }
+            match leases.renew(lease.holder, now_millis) {
+                Some(phantoms) => places.extend(phantoms.iter().map(|it| it.0)),
+                None => has_ended = true,
+            }
+        }
+        (!has_ended).then_some(places)
     }
 
     /// Whether a transaction may have changed a key of this key's slot in the last 2 s. Ask this after the key was read.

@@ -42,10 +42,10 @@ use crate::{
         update::UpdateCoordinator,
     },
     intent::Content,
-    key::Key,
+    key::{Database, Key},
     operation::Lease,
     store::{
-        Holder, OwnCopy, Record,
+        DatabaseLease, Holder, OwnCopy, Record,
         lease_times::{LEASE_DOUBLINGS_MAX, LEASE_MILLIS, LEASE_RENEWAL},
     },
     telemetry::traces::{KeyValue, Span, SpanKind, SpanScope},
@@ -208,6 +208,8 @@ pub struct DistributedTransaction<'a> {
     leased: Vec<Key>,
     /// Whether owners have rejected an intent for lack of memory.
     is_out_of_memory: bool,
+    /// See [`Self::wait_for_leases`].
+    waits_for_leases: bool,
     /// After a commit, the changed keys. After a conflict, the keys that the attempt has restored to their old values.
     pub rewritten: Vec<Rewritten>,
 }
@@ -270,6 +272,7 @@ impl TransactionCoordinator {
                 .map(|it| it.child("transaction", SpanKind::Internal)),
             leased: Vec::new(),
             is_out_of_memory: false,
+            waits_for_leases: false,
             rewritten: Vec::new(),
         }
     }
@@ -339,6 +342,22 @@ impl<'a> DistributedTransaction<'a> {
         let mut lease = self.lease;
         lease.holder.waiting_since = self.options.waiting_since.unwrap_or(self.id()).stamp.raw();
         lease
+    }
+
+    /// The lease of databases that belongs to this attempt.
+    #[must_use]
+    pub const fn database_lease(&self, databases: Vec<Database>) -> DatabaseLease {
+        DatabaseLease {
+            holder: self.id(),
+            databases,
+            millis: self.lease.holder.millis,
+        }
+    }
+
+    /// Makes further reads wait briefly for the lease of another transaction. The holder of a database lease calls this, because
+    /// those transactions end soon, and no others follow.
+    pub const fn wait_for_leases(&mut self) {
+        self.waits_for_leases = true;
     }
 
     pub fn release_leases(&mut self) {

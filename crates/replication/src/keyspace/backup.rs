@@ -5,25 +5,22 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    sync::atomic::Ordering::Acquire,
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all, stream};
-use shard_cache_membership::identity::BootId;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{Keyspace, tally::small};
 use crate::{
     clock::Monotonic,
-    coordinator::{Command, Detail, Hit, Request, RequestError, RequestOptions, Unavailable},
+    coordinator::{Command, Detail, Hit, Request, RequestError, RequestOptions},
     key::Key,
     protocol::Feature,
     replica::write_pause::PAUSE_MAX,
     ring::RingMember,
-    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
-    transport::LinkState,
+    survey::{JournalStep, SurveyKind, SurveyResult},
 };
 
 /// Before it pauses writes, a cut reads the changed keys this many times, which also fetches large values.
@@ -241,66 +238,17 @@ impl Keyspace {
         }
     }
 
-    /// Fails unless each write quorum of each slot includes one of these members.
-    fn check_coverage<T>(&self, members: &BTreeMap<RingMember, T>) -> Result<(), Unavailable> {
-        let (snapshot, policy) = (self.context.map.snapshot.load(), self.coordinator.policy());
-        let mut checked: &[RingMember] = &[];
-        for slot in snapshot.slots() {
-            let all = snapshot
-                .configuration(slot)
-                .ok_or(Unavailable::Joining)?
-                .owners();
-            if std::mem::replace(&mut checked, all) == all {
-                continue;
-            }
-            let (owners, reachable) = (
-                small(all.len()),
-                small(all.iter().filter(|it| members.contains_key(it)).count()),
-            );
-            let needed = owners + 1 - policy.quorum_of(owners, policy.write_quorum);
-            if reachable < needed {
-                return Err(Unavailable::NoQuorum {
-                    reachable,
-                    owners,
-                    needed,
-                });
-            }
-        }
-        Ok(())
-    }
-
     /// Asks this node and all reachable members, also those without slots, because their clients write too.
     async fn ask_members(
         &self,
         id: u64,
         step: JournalStep,
     ) -> BTreeMap<RingMember, Option<SurveyResult>> {
-        let context = &self.context;
-        let survey = || Survey {
-            slots: Vec::new(),
-            subject: SurveyKind::Journal(id, step),
+        let answer_of = async |member| {
+            let answer = self.ask_member(member, SurveyKind::Journal(id, step));
+            (member, answer.await)
         };
-        let peers = Vec::from_iter((context.view.borrow().present()).map(|it| RingMember {
-            node_id: it.node_id,
-            boot_id: it.boot_id,
-        }));
-        let is_asked = |it: &RingMember| {
-            it.node_id != context.own && context.transport.reach(it.node_id) != LinkState::Down
-        };
-        let answers = peers.into_iter().filter(is_asked).map(|peer| {
-            let answer = context.transport.survey(peer, survey());
-            async move { (peer, answer.await.ok()) }
-        });
-        let answers = join_all(answers);
-        let own = RingMember {
-            node_id: context.own,
-            boot_id: BootId(context.boot.load(Acquire)),
-        };
-        let result = context.replica.survey(&survey(), context.clock.now());
-        answers
-            .await
-            .into_iter()
-            .chain([(own, Some(result))])
-            .collect()
+        let answers = join_all(self.reachable_members().into_iter().map(answer_of));
+        BTreeMap::from_iter(answers.await)
     }
 }

@@ -82,6 +82,11 @@ impl Replica {
                     result.keys.next_cursor = page.has_more.then_some(0);
                 }
             }
+            SurveyKind::DatabaseLease(lease, step) => {
+                if let Some(phantoms) = self.store.lease_databases(lease, *step, now_millis) {
+                    (result.count, result.digests) = (1, phantoms);
+                }
+            }
             SurveyKind::Seal(version) => {
                 let has_vote = before.iter().any(Option::is_some);
                 if !has_vote

@@ -7,7 +7,9 @@
 use shard_cache_membership::identity::NodeId;
 use shard_cache_proto::peer::{
     self,
-    survey_request::{Flush, Journal, Keys, Subject as WireSubject, journal::Step},
+    survey_request::{
+        self, Flush, Journal, Keys, Subject as WireSubject, database_lease, journal::Step,
+    },
 };
 
 use super::{
@@ -21,8 +23,8 @@ use super::{
 use crate::{
     ring::slot::Vote,
     slot_set::SlotSet,
-    store::{KeyPage, KeysWanted, Lacking},
-    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
+    store::{DatabaseLease, KeyPage, KeysWanted, Lacking},
+    survey::{JournalStep, LeaseStep, Survey, SurveyKind, SurveyResult},
     version::Stamp,
 };
 
@@ -70,6 +72,18 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
                 JournalStep::End => Step::End,
             } as i32,
         })),
+        SurveyKind::DatabaseLease(lease, step) => {
+            Some(WireSubject::DatabaseLease(survey_request::DatabaseLease {
+                holder: Some(encode_ballot(lease.holder)),
+                databases: Vec::from_iter(lease.databases.iter().map(|it| it.number().into())),
+                millis: lease.millis,
+                step: match step {
+                    LeaseStep::Begin => database_lease::Step::Begin,
+                    LeaseStep::Renew => database_lease::Step::Renew,
+                    LeaseStep::End => database_lease::Step::End,
+                } as i32,
+            }))
+        }
     };
     let configurations = configurations.values.into_iter();
     peer::SurveyRequest {
@@ -122,6 +136,19 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
                     Step::Pause => JournalStep::Pause,
                     Step::Resume => JournalStep::Resume,
                     Step::End => JournalStep::End,
+                },
+            ),
+            Some(WireSubject::DatabaseLease(lease)) => SurveyKind::DatabaseLease(
+                DatabaseLease {
+                    holder: decode_ballot(lease.holder.unwrap_or_default()),
+                    databases: (lease.databases.iter().copied().map(database))
+                        .collect::<Result<_, _>>()?,
+                    millis: lease.millis,
+                },
+                match lease.step() {
+                    database_lease::Step::Begin => LeaseStep::Begin,
+                    database_lease::Step::Renew => LeaseStep::Renew,
+                    database_lease::Step::End => LeaseStep::End,
                 },
             ),
         },

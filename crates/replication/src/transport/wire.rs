@@ -137,7 +137,7 @@ pub fn encode_reply(token: u64, answer: OperationReply) -> peer::Reply {
             Outcome::Ok
         }
         OperationReply::Permit(result) => {
-            reply.permit = Some(permits::encode_reply(*result));
+            reply.permit = Some(Box::new(permits::encode_reply(*result)));
             Outcome::Ok
         }
         // These answer an operation that brought this node forwarded atomic updates, or their results. The reply only
@@ -216,7 +216,7 @@ pub fn decode_reply(mut reply: peer::Reply) -> Result<(u64, OperationReply), Mal
     if let Some(result) = reply.permit {
         return Ok((
             reply.token,
-            OperationReply::Permit(Box::new(permits::decode_reply(result)?)),
+            OperationReply::Permit(Box::new(permits::decode_reply(*result)?)),
         ));
     }
     let vote = Vote {

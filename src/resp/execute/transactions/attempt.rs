@@ -17,6 +17,7 @@ use crate::{
     coordinator::transaction::{self, Locking, Need, TransactionOptions},
     event::Event,
     key::Key,
+    keyspace::LeasedDatabases,
     resp::{
         execute::{
             requests::Requests,
@@ -146,9 +147,10 @@ impl<'a> GroupAttempt<'a> {
         if !is_speculative {
             self.load(&mut state, true).await?;
         }
-        if has_questions {
-            Box::pin(self.load_all_keys(&mut state)).await?;
-        }
+        let databases = match has_questions {
+            true => Box::pin(self.load_all_keys(&mut state)).await?,
+            false => None,
+        };
         // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
         state
             .workspace
@@ -165,7 +167,7 @@ impl<'a> GroupAttempt<'a> {
         }
         let events = std::mem::take(&mut state.events);
         let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
-        self.commit(state).await?;
+        self.commit(state, databases).await?;
         if open.is_some() {
             self.publish(events);
         }
@@ -286,7 +288,11 @@ impl<'a> GroupAttempt<'a> {
         run.end().await.map_err(Unfinished::Fault)
     }
 
-    async fn commit(&mut self, mut state: TransactionState) -> Result<(), Unfinished> {
+    async fn commit(
+        &mut self,
+        mut state: TransactionState,
+        databases: Option<Box<LeasedDatabases>>,
+    ) -> Result<(), Unfinished> {
         let (may_write, has_scripts, workspace) = (
             self.group.may_write(),
             self.group.has_scripts(),
@@ -298,13 +304,15 @@ impl<'a> GroupAttempt<'a> {
 
         let keys = workspace.take_keys(may_write);
         let keys_max = self.requests.route.port.key_budget.keys_max();
-        if has_scripts && deletes::needs_parts(&keys, keys_max) {
+        if let Some(databases) = databases {
+            return Box::pin(self.commit_flush(keys, &databases)).await;
+        } else if has_scripts && deletes::needs_parts(&keys, keys_max) {
             self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;
             return Ok(());
         }
-        Ok(self.transaction.commit(keys).await?)
+        Ok(self.transaction.commit(keys, None).await?)
     }
 
     /// An aborted attempt gives keys new versions without changing them. This must not fail the next one.

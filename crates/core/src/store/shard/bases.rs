@@ -44,7 +44,7 @@ pub(in crate::store) fn check_update(
     order: VersionOrder,
     now_millis: u64,
 ) -> Result<(), NotPromised> {
-    match shard.leases.admit(probe.position, None, now_millis) {
+    match shard.leases.admit(probe, None, now_millis) {
         true => check_ballot(shard, probe, base, ballot, order, now_millis),
         false => Err(NotPromised::Leased),
     }

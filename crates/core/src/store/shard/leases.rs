@@ -8,9 +8,10 @@
 
 use std::collections::BTreeMap;
 
+use super::database_leases::DatabaseLeases;
 use crate::{
     store::{
-        entry::Position,
+        entry::{Position, Probe},
         lease_times::{CLAIM_MILLIS, GRANTED_MILLIS_MAX, YIELD_TO_WRITE_MILLIS},
     },
     version::{Stamp, Version},
@@ -61,6 +62,8 @@ struct Claim {
 pub(in crate::store) struct Leases {
     keys: BTreeMap<Position, (Holder, State)>,
     claims: BTreeMap<Position, Claim>,
+    /// They apply to the keys that no transaction has leased, and override claims.
+    pub(in crate::store) databases: DatabaseLeases,
     /// When the leases of each holder expire, in hybrid milliseconds.
     until_millis: BTreeMap<Version, u64>,
     /// The time of the last request for a leased key.
@@ -71,11 +74,11 @@ impl Leases {
     /// Grants or extends a lease. Returns `false` if it is refused.
     pub(in crate::store) fn acquire(
         &mut self,
-        position: Position,
+        probe: &Probe<'_>,
         holder: Holder,
         now_millis: u64,
     ) -> bool {
-        let millis = holder.millis.min(GRANTED_MILLIS_MAX);
+        let (position, millis) = (probe.position, holder.millis.min(GRANTED_MILLIS_MAX));
         self.until_millis
             .insert(holder.id, now_millis + u64::from(millis));
         if let Some(age) = holder.age()
@@ -87,7 +90,7 @@ impl Leases {
             let until_millis = now_millis + CLAIM_MILLIS;
             self.claims.insert(position, Claim { age, until_millis });
         }
-        let is_free = self.is_free(position, holder, now_millis);
+        let is_free = self.is_free(probe, holder, now_millis);
         if is_free && self.keys.len() < LEASES_MAX {
             self.keys.entry(position).or_insert((holder, State::Held));
         }
@@ -97,15 +100,17 @@ impl Leases {
     /// Whether the holder has the lease of a key, or would get it.
     pub(in crate::store) fn is_free(
         &mut self,
-        position: Position,
+        probe: &Probe<'_>,
         holder: Holder,
         now_millis: u64,
     ) -> bool {
-        match self.find(position, now_millis) {
+        let database_holder = self.databases.holder(probe.bytes, now_millis);
+        match self.find(probe.position, now_millis) {
             Some((_, State::Yielded(_))) => false,
             Some((other, _)) => other.id == holder.id,
+            None if database_holder.is_some() => database_holder == Some(holder.id),
             None => self
-                .claimant(position, now_millis)
+                .claimant(probe.position, now_millis)
                 .is_none_or(|oldest| holder.age().is_some_and(|it| it <= oldest)),
         }
     }
@@ -175,34 +180,47 @@ impl Leases {
     #[inline]
     pub(in crate::store) fn admit(
         &mut self,
-        position: Position,
+        probe: &Probe<'_>,
         holder: Option<Version>,
         now_millis: u64,
     ) -> bool {
-        self.keys.is_empty() || self.admit_if_leased(position, holder, now_millis)
+        self.keys.is_empty() && self.databases.is_empty()
+            || self.admit_if_leased(probe, holder, now_millis)
     }
 
     #[inline(never)]
     fn admit_if_leased(
         &mut self,
-        position: Position,
+        probe: &Probe<'_>,
         holder: Option<Version>,
         now_millis: u64,
     ) -> bool {
-        match self.find(position, now_millis) {
+        match self.find(probe.position, now_millis) {
             // This try can still fail at another owner.
-            Some((_, State::Yielded(_))) => {}
+            Some((_, State::Yielded(_))) | None => {
+                let database_holder = self.databases.holder(probe.bytes, now_millis);
+                database_holder.is_none() || database_holder == holder
+            }
             Some((other, state)) if Some(other.id) != holder => {
                 *state = State::Awaited;
-                return false;
+                false
             }
-            Some(_) | None => {}
+            Some(_) => true,
         }
-        true
+    }
+
+    /// Tells the database leases that a key gets a value or a lock.
+    #[inline]
+    pub(super) fn note_phantom(&mut self, probe: &Probe<'_>) {
+        if !self.databases.is_empty() {
+            let key_holder = self.keys.get(&probe.position).map(|it| it.0.id);
+            self.databases.note(probe, key_holder);
+        }
     }
 
     /// Removes expired leases and claims.
     pub(super) fn expire(&mut self, now_millis: u64) {
+        self.databases.expire(now_millis);
         self.claims
             .retain(|_, claim| now_millis < claim.until_millis);
         let (holders, until_millis) = (self.until_millis.len(), &mut self.until_millis);
@@ -230,6 +248,12 @@ impl Leases {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    const KEY: &Probe<'_> = &Probe {
+        position: Position(1),
+        bytes: b"key",
+    };
+
     #[test]
     fn the_oldest_waiting_transaction_gets_a_released_key() {
         let holder = |writer, waiting_since| Holder {
@@ -237,13 +261,8 @@ mod tests {
             millis: 200,
             waiting_since,
         };
-        let (first, old, young, new, key) = (
-            holder(1, 0),
-            holder(2, 5),
-            holder(3, 6),
-            holder(4, 0),
-            Position(1),
-        );
+        let (first, old, young, new, key) =
+            (holder(1, 0), holder(2, 5), holder(3, 6), holder(4, 0), KEY);
         let released = || {
             let mut leases = Leases::default();
             assert!(
@@ -251,7 +270,7 @@ mod tests {
                     && !leases.acquire(key, young, 0)
                     && !leases.acquire(key, old, 0)
             );
-            assert!(leases.release(key, first, 1));
+            assert!(leases.release(key.position, first, 1));
             leases
         };
         let mut leases = released();
@@ -270,17 +289,17 @@ mod tests {
             millis: 200,
             waiting_since: 0,
         });
-        let key = Position(1);
+        let key = KEY;
         let yielded = || {
             let mut leases = Leases::default();
             assert!(leases.acquire(key, first, 0) && !leases.admit(key, None, 0));
-            assert!(!leases.acquire(key, second, 0) && leases.release(key, first, 0));
+            assert!(!leases.acquire(key, second, 0) && leases.release(key.position, first, 0));
             leases
         };
         let mut leases = yielded();
         assert!(!leases.acquire(key, second, 7));
         assert!(leases.admit(key, None, 8) && !leases.acquire(key, second, 8));
-        leases.note_stored(key, Version::new(Stamp::new(9, 0), 3));
+        leases.note_stored(key.position, Version::new(Stamp::new(9, 0), 3));
         assert!(leases.acquire(key, second, 9));
         assert!(yielded().acquire(key, second, YIELD_TO_WRITE_MILLIS));
     }

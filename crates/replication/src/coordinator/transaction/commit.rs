@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use futures_util::future::{join, join3};
+use futures_util::future::{BoxFuture, join, join3};
 
 use super::{
     Dependency, DistributedTransaction, KeyChange, Observed, PROMISED_KEYS_MAX, Rewritten, Setback,
@@ -25,18 +25,26 @@ use crate::{
     telemetry::Op,
 };
 
+/// A check that runs after all intents are stored. If it returns `false`, the attempt ends with a conflict.
+type Condition<'a> = Option<BoxFuture<'a, bool>>;
+
 impl DistributedTransaction<'_> {
-    /// Stores all changes or none, if all keys are still as they were read. `keys` has each key that was read, once.
+    /// Stores all changes or none, if all keys are still as they were read. `keys` has each key that was read, once. With a
+    /// `condition`, a key must have a change.
     ///
     /// # Errors
     /// [`Setback`]
-    pub async fn commit(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
+    pub async fn commit(
+        &mut self,
+        keys: Vec<TransactionKey>,
+        condition: Condition<'_>,
+    ) -> Result<(), Setback> {
         let (coordinator, began) = (self.coordinator, self.coordinator.context.clock.monotonic());
         let op = match keys.iter().any(|it| it.change.is_some()) {
             true => Op::Update,
             false => Op::Get,
         };
-        let result = self.commit_keys(keys).await;
+        let result = self.commit_keys(keys, condition).await;
         match &result {
             Ok(()) => {
                 coordinator.context.count_ended(op, Ok(false), began);
@@ -66,7 +74,11 @@ impl DistributedTransaction<'_> {
         Ok(())
     }
 
-    async fn commit_keys(&mut self, keys: Vec<TransactionKey>) -> Result<(), Setback> {
+    async fn commit_keys(
+        &mut self,
+        keys: Vec<TransactionKey>,
+        condition: Condition<'_>,
+    ) -> Result<(), Setback> {
         for changed in keys.iter().filter(|it| it.change.is_some()) {
             let checked = self
                 .coordinator
@@ -74,7 +86,11 @@ impl DistributedTransaction<'_> {
                 .check_logs(&changed.key, self.round_options());
             checked.map_err(|error| Setback::Failed(error.into()))?;
         }
-        match self.commit_as_single_owner(&keys) {
+        let local = match condition {
+            Some(_) => Err(NotCommitted::NeedsRounds),
+            None => self.commit_as_single_owner(&keys),
+        };
+        match local {
             Ok(()) => return Ok(()),
             Err(NotCommitted::Conflict) => return Err(Setback::Conflict),
             Err(NotCommitted::OutOfMemory) => {
@@ -106,10 +122,12 @@ impl DistributedTransaction<'_> {
                 unused.push(key);
             }
         }
-        if let Some(placements) = self.placements_for_proposal(&changed, &read) {
+        if condition.is_none()
+            && let Some(placements) = self.placements_for_proposal(&changed, &read)
+        {
             return self.propose(changed, &read, placements).await;
         }
-        self.commit_in_rounds(changed, &read).await?;
+        self.commit_in_rounds(changed, &read, condition).await?;
         // Checking or resolving has ended the other leases.
         self.leased = unused;
         Ok(())
@@ -120,6 +138,7 @@ impl DistributedTransaction<'_> {
         &mut self,
         mut changed: Vec<Changed>,
         read: &[(Key, Observed)],
+        condition: Condition<'_>,
     ) -> Result<(), Setback> {
         if changed.is_empty() {
             self.enter("transaction.check");
@@ -141,10 +160,15 @@ impl DistributedTransaction<'_> {
                 .map(|it| it.key.clone()),
         );
         let claim = self.claim_decision_record(&changed).await?;
-        let decision = match changed.len() <= PROMISED_KEYS_MAX {
+        let mut decision = match changed.len() <= PROMISED_KEYS_MAX {
             true => self.lock_and_store(&mut changed, read, &claim).await,
             false => self.store_and_validate(&mut changed, read, &claim).await,
         };
+        if let Some(condition) = condition.filter(|_| decision.is_ok())
+            && !condition.await
+        {
+            decision = Err(Setback::Conflict);
+        }
         self.decide_and_resolve(changed, claim, decision).await
     }
 

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use super::{DistributedTransaction, Setback};
 use crate::{
+    clock::Monotonic,
     coordinator::{
         RequestOptions, Unavailable,
         context::RequestAttempt,
@@ -16,7 +17,10 @@ use crate::{
     key::Key,
     operation::{Lease, Projection, Substitute},
     receipts::ReceiptList,
-    store::{Holder, Record, lease_times::LEASE_PAUSE},
+    store::{
+        Holder, Record,
+        lease_times::{LEASE_PATIENCE, LEASE_PAUSE},
+    },
     update::{NotUpdated, UpdateError},
     version::Version,
 };
@@ -182,6 +186,9 @@ impl DistributedTransaction<'_> {
                         placement,
                     });
                 }
+                PrepareResult::Leased if self.may_wait_for_lease(round, options.arrived) => {
+                    coordinator.context.clock.sleep(LEASE_PAUSE).await;
+                }
                 PrepareResult::Leased => return Err(Setback::Leased),
                 // The clock is behind, or an update is in progress. The lease keeps further updates out.
                 PrepareResult::Refused(by) => {
@@ -211,6 +218,12 @@ impl DistributedTransaction<'_> {
             }
         }
         Err(LATE.into())
+    }
+
+    fn may_wait_for_lease(&self, round: Round, began: Monotonic) -> bool {
+        self.waits_for_leases
+            && round == Round::Lease
+            && self.coordinator.context.clock.monotonic() < began + LEASE_PATIENCE
     }
 
     /// Gets the newest value from an owner, unless the answer has it.

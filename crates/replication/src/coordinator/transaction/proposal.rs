@@ -102,7 +102,7 @@ impl DistributedTransaction<'_> {
         let Some((proposal, intents)) = self.proposal_of(&mut changed, read, &placements, id)
         else {
             claim.into_iter().for_each(|it| it.reuse());
-            return Box::pin(self.commit_in_rounds(changed, read)).await;
+            return Box::pin(self.commit_in_rounds(changed, read, None)).await;
         };
         self.enter("transaction.propose");
         let Some(claim) = claim else {

@@ -1,14 +1,17 @@
 //! The part of an attempt that concerns commands on all keys.
 //!
-//! For a flush, the attempt scans the database and leases the keys that it finds. It also changes the database's *flush marker*, an
-//! internal key that it has read before the scan. Of two transactions that flush a database, one thus finds all keys of the other.
+//! For a flush, the attempt leases the database, scans it, and deletes the keys that it finds. Before that, it leases the database's
+//! *flush marker*, an internal key, so that transactions that flush wait for each other.
 
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
+
 use super::{GroupAttempt, Unfinished};
 use crate::{
-    coordinator::transaction::Need,
+    coordinator::transaction::{Dependency, Need, Setback, TransactionKey},
     key::{Database, Key},
+    keyspace::LeasedDatabases,
     resp::{
         commands::{command::Question, entry::Life, scanning::ScanOptions},
         execute::{
@@ -19,12 +22,9 @@ use crate::{
         wire::{fault::Fault, reply::Reply},
     },
     store::Value,
-    workers::yield_to_ready_tasks,
+    workers::yield_to_sockets,
 };
 
-/// A scan that finds further keys is repeated under their leases, up to this many scans. The last one thus finds all keys of a
-/// transaction that has changed one of them during the first.
-const SCANS_MAX: usize = 3;
 /// Only the version of a flush marker matters, so its value expires.
 const MARKER_LIFE: Duration = Duration::from_secs(60);
 
@@ -49,24 +49,23 @@ impl GroupAttempt<'_> {
         }
     }
 
-    /// Leases the keys that the transaction flushes, and asks its other questions.
+    /// Leases the databases and the keys that the transaction flushes, and asks its other questions.
     pub(super) async fn load_all_keys(
         &mut self,
         state: &mut TransactionState,
-    ) -> Result<(), Unfinished> {
+    ) -> Result<Option<Box<LeasedDatabases>>, Unfinished> {
         let transaction = self.group.first();
+        let leased = self.renewing(self.lease_databases()).await?;
+        self.transaction.wait_for_leases();
         for database in Vec::from_iter(transaction.flushed_databases()) {
-            for _ in 0..SCANS_MAX {
-                self.renewing(self.scan(database, &mut state.workspace))
-                    .await?;
-                if !state.workspace.has_missing() {
-                    break;
-                }
-                // A next attempt leases these keys before its scan, because its claims would expire during the scan.
-                let keys = (0..state.workspace.len()).map(|it| state.workspace.key(it).clone());
-                self.plan.keys = keys.map(|key| (key, Need::Presence)).collect();
-                self.load(state, true).await?;
-            }
+            self.renewing(self.scan(database, &mut state.workspace))
+                .await?;
+        }
+        if state.workspace.has_missing() {
+            // A next attempt leases these keys before its scan, because its claims would expire during the scan.
+            let keys = (0..state.workspace.len()).map(|it| state.workspace.key(it).clone());
+            self.plan.keys = keys.map(|key| (key, Need::Presence)).collect();
+            self.load(state, true).await?;
         }
         for (place, database, question) in transaction.questions() {
             let requests = self.requests.with_new_deadline();
@@ -89,7 +88,39 @@ impl GroupAttempt<'_> {
                 return Err(Unfinished::Fault(state.workspace.size_fault()));
             }
         }
-        Ok(())
+        Ok(leased.map(Box::new))
+    }
+
+    async fn lease_databases(&self) -> Result<Option<LeasedDatabases>, Setback> {
+        let databases = Vec::from_iter(self.group.first().flushed_databases());
+        if databases.is_empty() {
+            return Ok(None);
+        }
+        let (guard, lease) = (
+            &self.requests.route.guard,
+            self.transaction.database_lease(databases),
+        );
+        let leased = guard
+            .keyspace
+            .lease_databases(lease, guard.limits.request_timeout);
+        leased.await.map_err(|it| Setback::Failed(it.into()))
+    }
+
+    /// Commits unless a key that the commit does not check has got a value or a lock since the scan began.
+    pub(super) async fn commit_flush(
+        &mut self,
+        keys: Vec<TransactionKey>,
+        databases: &LeasedDatabases,
+    ) -> Result<(), Unfinished> {
+        let checked = keys.iter().filter(|it| it.dependency != Dependency::None);
+        let checked = Vec::from_iter(checked.map(|it| it.key.clone()));
+        // The single-owner path stores no intents, so it also works in a full cache.
+        let condition = match databases.is_local() {
+            true if databases.confirm(&checked).await => None,
+            true => return Err(Unfinished::Conflict),
+            false => Some(databases.confirm(&checked).boxed()),
+        };
+        Ok(self.transaction.commit(keys, condition).await?)
     }
 
     /// Notes the keys of a database as missing, unless the workspace has read them.
@@ -123,8 +154,8 @@ impl GroupAttempt<'_> {
                 return Ok(());
             };
             options.cursor = cursor;
-            // A single node answers without waiting.
-            yield_to_ready_tasks().await;
+            // A single node answers without waiting, so the timers that renew the leases would not fire.
+            yield_to_sockets().await;
         }
     }
 
