@@ -15,7 +15,7 @@ use crate::{
     key::{Key, Slot},
     protocol,
     store::{Inventory, SlotSet, ValuesDigest},
-    survey::SurveyKind,
+    survey::{Survey, SurveyKind},
     transport::{COMPARED_SLOTS_MAX, MESSAGE_BYTES_MAX, PushPull, records, slots, surveys, wire},
     version::Stamp,
     wal::{LogEpoch, LogFailed, Logged},
@@ -220,7 +220,16 @@ impl PeerParts {
         let survey = surveys::decode(request)
             .map_err(|error| Status::invalid_argument(error.to_string()))?;
         let epoch = self.wal.epoch();
-        let mut result = self.replica.survey(&survey, self.clock.now());
+        let mut result = match &survey.subject {
+            SurveyKind::RelayedKeys(owner, wanted) => {
+                let (slots, subject) = (survey.slots.clone(), SurveyKind::Keys(wanted.clone()));
+                let relayed = self
+                    .coordinator
+                    .relay_survey(*owner, Survey { slots, subject });
+                (relayed.await).ok_or_else(|| Status::not_found("the owner is unreachable"))?
+            }
+            _ => self.replica.survey(&survey, self.clock.now()),
+        };
         if let SurveyKind::Lagging(until) = survey.subject {
             (result.lagging).extend(self.coordinator.lagging_owners(until));
         }

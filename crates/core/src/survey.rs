@@ -5,7 +5,7 @@ use shard_cache_membership::identity::NodeId;
 
 use crate::{
     key::{Database, Slot},
-    ring::{SlotConfiguration, slot::Vote},
+    ring::{RingMember, SlotConfiguration, slot::Vote},
     store::{AccessCount, DatabaseLease, KeyPage, KeysWanted, Lacking},
     version::{Stamp, Version},
 };
@@ -24,6 +24,8 @@ pub enum SurveyKind {
     /// acknowledged writes. The results of the other kinds contain the clock as well.
     Clock,
     Keys(KeysWanted),
+    /// Requests the keys of another owner, which the sender cannot reach. The receiver asks it, and returns its result.
+    RelayedKeys(RingMember, KeysWanted),
     /// Counts the keys of a database.
     Count(Database),
     /// Flushes each of these databases: all its records up to the given version count as deleted.

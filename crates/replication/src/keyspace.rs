@@ -5,6 +5,7 @@
 //! of that slot. Slots without a quorum are queried again until the deadline.
 //!
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
+//! - `relay`: asks an owner through another one.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
 //! - `members`: asks all members. `database_lease`: keeps other clients out of the databases that a transaction flushes.
 
@@ -16,6 +17,7 @@ mod database_lease;
 mod flush;
 mod members;
 mod query;
+mod relay;
 mod scan;
 mod tally;
 #[cfg(test)]

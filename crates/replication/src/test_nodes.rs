@@ -586,6 +586,9 @@ impl PeerTransport for Peers {
         survey: Survey,
     ) -> BoxFuture<Result<SurveyResult, CallError>> {
         let peer = peer.node_id;
+        if let SurveyKind::RelayedKeys(..) = survey.subject {
+            return Box::pin(std::future::ready(Err(CallError::NoAddress)));
+        }
         let apply = || {
             let replica = &self.nodes[&peer].replica;
             replica.survey(&survey, self.now_at(peer))

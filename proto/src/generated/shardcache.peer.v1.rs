@@ -1820,11 +1820,23 @@ pub struct SurveyRequest {
     #[prost(uint32, repeated, tag = "6")]
     pub places: ::prost::alloc::vec::Vec<u32>,
     /// A request without a subject only returns the receiver's clock.
-    #[prost(oneof = "survey_request::Subject", tags = "7, 8, 9, 10, 11, 12, 14, 13, 16")]
+    #[prost(
+        oneof = "survey_request::Subject",
+        tags = "7, 8, 9, 10, 11, 12, 14, 13, 16, 17"
+    )]
     pub subject: ::core::option::Option<survey_request::Subject>,
 }
 /// Nested message and enum types in `SurveyRequest`.
 pub mod survey_request {
+    #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct RelayedKeys {
+        #[prost(fixed64, tag = "1")]
+        pub node_id: u64,
+        #[prost(fixed64, tag = "2")]
+        pub boot_id: u64,
+        #[prost(message, optional, tag = "3")]
+        pub keys: ::core::option::Option<Keys>,
+    }
     /// The receiver refuses other changes in the databases, and notes the phantoms: keys that still get a value or a lock.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct DatabaseLease {
@@ -1988,6 +2000,9 @@ pub mod survey_request {
         /// Use the lease of a transaction that flushes. The request lists no slots. Since protocol 21.
         #[prost(message, tag = "16")]
         DatabaseLease(DatabaseLease),
+        /// Send this request to another node, and return its response. Since protocol 21.
+        #[prost(message, tag = "17")]
+        RelayedKeys(RelayedKeys),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -1,6 +1,7 @@
 //! Production nodes in the simulated world, without the simulator's clients and faults.
 #![allow(clippy::unwrap_used, reason = "a panic is how a test fails")]
 
+mod all_keys;
 mod clocks;
 mod configurations;
 mod durable_marks;

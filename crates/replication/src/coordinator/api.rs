@@ -11,8 +11,10 @@ use crate::{
     },
     key::{Key, Slot},
     protocol::Feature,
+    ring::RingMember,
+    survey::{Survey, SurveyResult},
     telemetry::Op,
-    transport::flow::LinkPermit,
+    transport::{LinkState, flow::LinkPermit},
     update::{NotUpdated, ValueLimits},
     version::{Stamp, Version},
     workers::Workers,
@@ -249,5 +251,12 @@ impl Coordinator {
     #[must_use]
     pub fn policy(&self) -> Policy {
         self.context.policy
+    }
+
+    /// Sends a survey for a node that cannot reach `owner`. Returns `None` if this node cannot reach it either.
+    pub async fn relay_survey(&self, owner: RingMember, survey: Survey) -> Option<SurveyResult> {
+        let transport = &self.context.transport;
+        (transport.reach(owner.node_id) == LinkState::Up).then_some(())?;
+        transport.survey(owner, survey).await.ok()
     }
 }

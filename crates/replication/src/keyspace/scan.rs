@@ -5,7 +5,8 @@
 //! The coordinator then reads the key to find out whether it exists.
 //!
 //! A read quorum must answer, and the coordinator waits briefly for the other owners. It would otherwise overlook a value
-//! that one owner has not received yet, and that another has evicted or is still proposing in a chain.
+//! that one owner has not received yet, and that another has evicted or is still proposing in a chain. For the same
+//! reason, it asks the remaining owners through a peer.
 //!
 //! Keys are ordered by their *position*, a number that consists of the key's slot and a part of its hash. An owner may
 //! truncate its answer, and then reports the position at which it stopped. A page ends at the lowest position at which
@@ -152,6 +153,7 @@ impl Keyspace {
             let subject = SurveyKind::Keys(wanted.clone());
             self.query(&mut tally, Recipients::All, &subject, deadline)
                 .await;
+            self.relay(&mut tally, wanted, deadline).await;
             let listed = self.merge_keys(&tally, wanted, end.map(Store::cursor_of));
             let configurations = tally.slots.iter().map(|it| &it.configuration);
             if listed.next_cursor.is_none_or(|next| next > wanted.cursor)

@@ -30,8 +30,8 @@ impl Replica {
         let mut result = SurveyResult::default();
         match &survey.subject {
             SurveyKind::Clock => result.flushed = self.store.flushed(),
-            // The coordinator has this answer.
-            SurveyKind::Lagging(_) => {}
+            // The coordinator has these answers.
+            SurveyKind::Lagging(_) | SurveyKind::RelayedKeys(..) => {}
             SurveyKind::Popular(counts) => {
                 let snapshot = self.snapshot.load();
                 let lacking = (0..).zip(counts).filter_map(|(index, count)| {

@@ -4,11 +4,12 @@
 //! quorum: whether the owner is full, and which earlier configuration it carries. A message lists each distinct
 //! configuration or vote once, and slots refer to it by its position.
 
-use shard_cache_membership::identity::NodeId;
+use shard_cache_membership::identity::{BootId, NodeId};
 use shard_cache_proto::peer::{
     self,
     survey_request::{
-        self, Flush, Journal, Keys, Subject as WireSubject, database_lease, journal::Step,
+        self, Flush, Journal, Keys, RelayedKeys, Subject as WireSubject, database_lease,
+        journal::Step,
     },
 };
 
@@ -21,7 +22,7 @@ use super::{
     },
 };
 use crate::{
-    ring::slot::Vote,
+    ring::{RingMember, slot::Vote},
     slot_set::SlotSet,
     store::{DatabaseLease, KeyPage, KeysWanted, Lacking},
     survey::{JournalStep, LeaseStep, Survey, SurveyKind, SurveyResult},
@@ -36,6 +37,15 @@ const fn check_places(places: usize, slots: usize) -> Result<(), Malformed> {
     }
 }
 
+fn encode_keys(wanted: &KeysWanted) -> Keys {
+    Keys {
+        database: wanted.database.number().into(),
+        prefix: wanted.prefix.clone(),
+        cursor: wanted.cursor,
+        keys_max: u32::try_from(wanted.keys_max).unwrap_or(u32::MAX),
+    }
+}
+
 /// Encodes a survey. The caller adds `sender`, `receiver` and `clock`.
 pub fn encode(survey: &Survey) -> peer::SurveyRequest {
     let mut configurations = Distinct::new();
@@ -47,11 +57,11 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
     let subject = match &survey.subject {
         SurveyKind::Clock => None,
         SurveyKind::Popular(counts) => Some(WireSubject::Popular(encode_counts(counts))),
-        SurveyKind::Keys(wanted) => Some(WireSubject::Keys(Keys {
-            database: wanted.database.number().into(),
-            prefix: wanted.prefix.clone(),
-            cursor: wanted.cursor,
-            keys_max: u32::try_from(wanted.keys_max).unwrap_or(u32::MAX),
+        SurveyKind::Keys(wanted) => Some(WireSubject::Keys(encode_keys(wanted))),
+        SurveyKind::RelayedKeys(owner, wanted) => Some(WireSubject::RelayedKeys(RelayedKeys {
+            node_id: owner.node_id.0,
+            boot_id: owner.boot_id.0,
+            keys: Some(encode_keys(wanted)),
         })),
         SurveyKind::Count(database) => Some(WireSubject::Count(database.number().into())),
         SurveyKind::Flush(flushed) => Some(WireSubject::Flush(Flush {
@@ -110,17 +120,27 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
         ))
     });
     let database = |number| decode_database(number).ok_or(Malformed::NoDatabase { number });
+    let wanted = |keys: Keys| {
+        database(keys.database).map(|database| KeysWanted {
+            database,
+            prefix: keys.prefix,
+            cursor: keys.cursor,
+            keys_max: keys.keys_max as usize,
+        })
+    };
     Ok(Survey {
         slots: slots.collect::<Result<_, _>>()?,
         subject: match request.subject {
             None => SurveyKind::Clock,
             Some(WireSubject::Popular(counts)) => SurveyKind::Popular(decode_counts(&counts)),
-            Some(WireSubject::Keys(keys)) => SurveyKind::Keys(KeysWanted {
-                database: database(keys.database)?,
-                prefix: keys.prefix,
-                cursor: keys.cursor,
-                keys_max: keys.keys_max as usize,
-            }),
+            Some(WireSubject::Keys(keys)) => SurveyKind::Keys(wanted(keys)?),
+            Some(WireSubject::RelayedKeys(relayed)) => SurveyKind::RelayedKeys(
+                RingMember {
+                    node_id: NodeId(relayed.node_id),
+                    boot_id: BootId(relayed.boot_id),
+                },
+                wanted(relayed.keys.unwrap_or_default())?,
+            ),
             Some(WireSubject::Count(number)) => SurveyKind::Count(database(number)?),
             Some(WireSubject::Flush(flush)) => SurveyKind::Flush(decode_flushed(&flush.flushed)),
             Some(WireSubject::AnnouncedFlush(flush)) => {

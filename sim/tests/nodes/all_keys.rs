@@ -1,0 +1,121 @@
+//! Flushes in transactions and scans, beside other clients and faults.
+
+use std::time::Duration;
+
+use shard_cache_sim::world::{HostId, HostState, network::Path};
+
+use super::{
+    redis_cluster::{RedisCluster, execute, path},
+    run_for,
+};
+
+const ROUND_TRIP: Duration = Duration::from_millis(4);
+const STALL: Duration = Duration::from_millis(900);
+const PAIRS: usize = 40;
+
+/// Node 0 flushes in a transaction, and `fault` follows after `delay`. Meanwhile, a client of node 1 creates pairs of keys. It
+/// reads a flushed key after every fourth pair, which shows whether the pair precedes the flush.
+fn flush_beside_inserts(cluster: &RedisCluster, delay: Duration, fault: impl FnOnce()) {
+    assert_eq!(cluster.execute(0, "FLUSHDB; SET old 1").0, "+OK");
+    let reads = cluster.spawn(1, |mut client| async move {
+        let mut last_before_flush = None;
+        for pair in 0..PAIRS {
+            let write = format!("MSET left{pair} 1 right{pair} 1");
+            assert_eq!(execute(&mut client, &write).await, "+OK");
+            if pair % 4 == 3 && execute(&mut client, "EXISTS old").await == ":1" {
+                last_before_flush = Some(pair);
+            }
+        }
+        last_before_flush
+    });
+    let flushed = cluster.spawn(0, |mut client| async move {
+        execute(&mut client, "MULTI; FLUSHDB; SET new 1; EXEC").await
+    });
+    run_for(&cluster.world, delay);
+    fault();
+    run_for(&cluster.world, Duration::from_secs(10));
+    assert_eq!(flushed.try_recv().unwrap(), "*2\r\n+OK\r\n+OK");
+    let last_before_flush = reads.try_recv().unwrap();
+    let counts = cluster.spawn(1, |mut client| async move {
+        let mut counts = Vec::new();
+        for pair in 0..PAIRS {
+            counts.push(execute(&mut client, &format!("EXISTS left{pair} right{pair}")).await);
+        }
+        counts
+    });
+    run_for(&cluster.world, Duration::from_secs(2));
+    let counts = counts.try_recv().unwrap();
+    let deleted = counts.iter().take_while(|it| *it == ":0").count();
+    assert!(
+        counts[deleted..].iter().all(|it| it == ":2") && last_before_flush < Some(deleted),
+        "after {delay:?}, pairs up to {last_before_flush:?} precede the flush: {counts:?}"
+    );
+}
+
+fn delays() -> impl Iterator<Item = Duration> {
+    (0..16).map(|it| ROUND_TRIP * it / 2)
+}
+
+#[test]
+fn a_flush_in_a_transaction_is_serializable_although_its_node_stalls() {
+    for size in [3, 5] {
+        let cluster = RedisCluster::new(size, ROUND_TRIP);
+        for delay in delays() {
+            flush_beside_inserts(&cluster, delay, || cluster.world.pause(HostId(0), STALL));
+        }
+    }
+}
+
+#[test]
+fn a_flush_in_a_transaction_is_serializable_although_another_node_stalls() {
+    let cluster = RedisCluster::new(3, ROUND_TRIP);
+    for delay in delays() {
+        flush_beside_inserts(&cluster, delay, || cluster.world.pause(HostId(2), STALL));
+    }
+}
+
+#[test]
+fn the_database_lease_of_a_crashed_node_expires() {
+    let cluster = RedisCluster::new(3, ROUND_TRIP);
+    let _flushed = cluster.spawn(0, |mut client| async move {
+        execute(&mut client, "MULTI; FLUSHDB; SET new 1; EXEC").await
+    });
+    run_for(&cluster.world, ROUND_TRIP * 2);
+    cluster.world.crash(HostId(0), HostState::Ended);
+    let (reply, taken) = cluster.execute(1, "SET other 1");
+    assert_eq!(reply, "+OK");
+    // The lease lasts 200 ms.
+    assert!((150..400).contains(&taken.as_millis()), "{taken:?}");
+}
+
+#[test]
+fn the_miss_of_a_scan_behind_a_broken_link_is_final() {
+    let cluster = RedisCluster::with(3, ROUND_TRIP, |index, config| {
+        if index == 1 {
+            config.server.cache.capacity = 20;
+        }
+    });
+    let connect = |cut| {
+        let path = Path {
+            cut,
+            ..path(ROUND_TRIP)
+        };
+        for (from, to) in [(0, 2), (2, 0)] {
+            (cluster.world).network(|it| it.set(HostId(from), HostId(to), path));
+        }
+    };
+    connect(true);
+    run_for(&cluster.world, Duration::from_secs(15));
+    // Node 0 misses the pages, and node 1 evicts most of them.
+    let pages = Vec::from_iter((0..60).map(|it| format!("page{it}")));
+    let sets = Vec::from_iter(pages.iter().map(|it| format!("SET {it} old"))).join("; ");
+    assert_eq!(cluster.execute(2, &sets).0, "+OK");
+    let listed = cluster.execute(0, "KEYS page*").0;
+    let is_missed = |page: &&String| !listed.lines().any(|it| it == *page);
+    let missed = Vec::from_iter(pages.iter().filter(is_missed).cloned());
+    assert!((20..60).contains(&missed.len()), "{listed}");
+    connect(false);
+    run_for(&cluster.world, Duration::from_secs(30));
+    let found = cluster.execute(2, &format!("EXISTS {}", missed.join(" ")));
+    assert_eq!(found.0, ":0");
+}
