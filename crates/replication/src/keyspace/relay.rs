@@ -34,7 +34,7 @@ impl Keyspace {
         if !Feature::Safeguards.is_supported_by_all(&context.view.borrow()) {
             return;
         }
-        let mut pending = FuturesUnordered::new();
+        let pending = FuturesUnordered::new();
         for (owner, indices) in absent {
             let slots = indices.iter().map(|index| &tally.slots[*index]);
             let survey = Survey {

@@ -51,6 +51,12 @@ impl ClientTransaction {
         self.questions().next().is_some()
     }
 
+    /// Whether a command before this place flushes the database.
+    pub(super) fn flushes_before(&self, place: usize, database: Database) -> bool {
+        let mut earlier = self.questions().take_while(|it| it.0 < place);
+        earlier.any(|(_, selected, asked)| flushes(asked, selected, database))
+    }
+
     pub(super) fn flushed_databases(&self) -> impl Iterator<Item = Database> {
         let all = (0..DATABASES).filter_map(Database::new);
         all.filter(|it| {
@@ -110,19 +116,35 @@ impl Requests {
     }
 }
 
-/// Executes the question at this place of a transaction in a run. `seed` selects the key of RANDOMKEY.
+/// Executes the question at this place of a transaction in a run.
 #[cold]
 pub(super) fn apply(
     state: &mut TransactionState,
     (place, database, question): (usize, Database, &Question),
-    seed: u64,
+    transaction: &ClientTransaction,
 ) -> Reply {
     if question.is_flush() {
         flush(&mut state.workspace, |it| flushes(question, database, it));
         return OK;
     }
-    let answer = state.cluster_replies.get(&place).cloned();
-    let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&place.to_le_bytes(), seed);
+    // After a flush, the database has only the keys that the transaction has written since.
+    let answer = match question {
+        _ if !transaction.flushes_before(place, database) => {
+            state.cluster_replies.get(&place).cloned()
+        }
+        Question::Count => {
+            let changed = state.workspace.changed_keys(database);
+            Some(Reply::Integer(
+                changed.map(|it| i64::from(it.existed)).sum(),
+            ))
+        }
+        Question::Keys(_) => Some(Reply::Array(Vec::new())),
+        _ => Some(Reply::Array(vec![
+            Reply::text("0"),
+            Reply::Array(Vec::new()),
+        ])),
+    };
+    let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&place.to_le_bytes(), transaction.caller.seed);
     let answer = answer.unwrap_or(Reply::Null);
     pending_keys::adapt(question, answer, &state.workspace, database, seed)
 }

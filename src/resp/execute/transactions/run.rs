@@ -138,11 +138,9 @@ pub(in crate::resp::execute) fn run(
             Item::Plain(key, command, form) => {
                 apply_plain(&mut state.workspace, key, command, *form)
             }
-            Item::Ask(database, question) => questions::apply(
-                &mut state,
-                (place, *database, question),
-                transaction.caller.seed,
-            ),
+            Item::Ask(database, question) => {
+                questions::apply(&mut state, (place, *database, question), transaction)
+            }
             Item::Script(script) => match unknown_scripts.binary_search_by_key(&place, |it| it.0) {
                 Ok(index) => unknown_scripts[index].1.clone(),
                 Err(_) => {

@@ -62,7 +62,7 @@ struct Claim {
 pub(in crate::store) struct Leases {
     keys: BTreeMap<Position, (Holder, State)>,
     claims: BTreeMap<Position, Claim>,
-    /// They apply to the keys that no transaction has leased, and override claims.
+    /// They override claims. A transaction that already has the lease of a key can complete its rounds.
     pub(in crate::store) databases: DatabaseLeases,
     /// When the leases of each holder expire, in hybrid milliseconds.
     until_millis: BTreeMap<Version, u64>,
@@ -197,16 +197,16 @@ impl Leases {
     ) -> bool {
         match self.find(probe.position, now_millis) {
             // This try can still fail at another owner.
-            Some((_, State::Yielded(_))) | None => {
-                let database_holder = self.databases.holder(probe.bytes, now_millis);
-                database_holder.is_none() || database_holder == holder
-            }
+            Some((_, State::Yielded(_))) => {}
             Some((other, state)) if Some(other.id) != holder => {
                 *state = State::Awaited;
-                false
+                return false;
             }
-            Some(_) => true,
+            Some(_) | None => {}
         }
+        // A commit on the single-owner path can start again, so the lease of its key does not exempt it.
+        let database_holder = self.databases.holder(probe.bytes, now_millis);
+        database_holder.is_none() || database_holder == holder
     }
 
     /// Tells the database leases that a key gets a value or a lock.

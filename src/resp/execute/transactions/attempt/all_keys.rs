@@ -71,6 +71,7 @@ impl GroupAttempt<'_> {
             let requests = self.requests.with_new_deadline();
             let reply = match question {
                 Question::Flush | Question::FlushAll => continue,
+                _ if transaction.flushes_before(place, database) => continue,
                 // The transaction may have deleted some keys of the page.
                 Question::RandomKey => {
                     let page = Question::Scan(ScanOptions::FIRST);
