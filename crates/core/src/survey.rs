@@ -6,7 +6,7 @@ use shard_cache_membership::identity::NodeId;
 use crate::{
     key::{Database, Slot},
     ring::{RingMember, SlotConfiguration, slot::Vote},
-    store::{AccessCount, DatabaseLease, KeyPage, KeysWanted, Lacking},
+    store::{AccessCount, DatabaseLease, KeyPage, KeysWanted, Lacking, LeaseStep},
     version::{Stamp, Version},
 };
 
@@ -45,14 +45,6 @@ pub enum SurveyKind {
     /// Uses a database lease. This survey lists no slots. Its result has the places of the phantoms in `digests`. Its `count` is 0 if
     /// the lease has ended, and otherwise 1.
     DatabaseLease(DatabaseLease, LeaseStep),
-}
-
-/// What a transaction that flushes asks of each node.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum LeaseStep {
-    Begin,
-    Renew,
-    End,
 }
 
 /// What a backup asks of each node. `docs/internals/import-backup.md` has the protocol.

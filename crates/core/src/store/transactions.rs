@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::{DatabaseLease, Holder, Lookup, NotPromised, Store, entry::Probe, shard::Shard};
-use crate::{key::Key, receipts::ReceiptList, survey::LeaseStep, sync::lock, version::Version};
+use super::{
+    DatabaseLease, Holder, LeaseStep, Lookup, NotPromised, Store, entry::Probe, shard::Shard,
+};
+use crate::{key::Key, receipts::ReceiptList, sync::lock, version::Version};
 
 impl Store {
     /// Grants the lease of a key to a transaction, and reads the key. An intent is a hit.

@@ -15,8 +15,8 @@ use crate::{
     key::Key,
     protocol::Feature,
     ring::RingMember,
-    store::{DatabaseLease, lease_times::LEASE_RENEWAL},
-    survey::{LeaseStep, SurveyKind},
+    store::{DatabaseLease, LeaseStep, lease_times::LEASE_RENEWAL},
+    survey::SurveyKind,
 };
 
 /// A database lease on the reachable members. Dropping this ends it.

@@ -24,8 +24,8 @@ use super::{
 use crate::{
     ring::{RingMember, slot::Vote},
     slot_set::SlotSet,
-    store::{DatabaseLease, KeyPage, KeysWanted, Lacking},
-    survey::{JournalStep, LeaseStep, Survey, SurveyKind, SurveyResult},
+    store::{DatabaseLease, KeyPage, KeysWanted, Lacking, LeaseStep},
+    survey::{JournalStep, Survey, SurveyKind, SurveyResult},
     version::Stamp,
 };
 

@@ -27,6 +27,14 @@ pub struct DatabaseLease {
     pub millis: u32,
 }
 
+/// What a transaction that flushes asks of each node.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LeaseStep {
+    Begin,
+    Renew,
+    End,
+}
+
 impl DatabaseLease {
     fn covers(&self, key: &[u8]) -> bool {
         !Database::is_internal(key) && self.databases.contains(&Database::of_stored(key).0)
