@@ -305,7 +305,7 @@ impl<'a> GroupAttempt<'a> {
         let keys = workspace.take_keys(may_write);
         let keys_max = self.requests.route.port.key_budget.keys_max();
         if let Some(databases) = databases {
-            return Box::pin(self.commit_flush(keys, &databases)).await;
+            return Box::pin(self.commit_flush(keys, databases)).await;
         } else if has_scripts && deletes::needs_parts(&keys, keys_max) {
             self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();

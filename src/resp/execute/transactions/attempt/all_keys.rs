@@ -111,17 +111,20 @@ impl GroupAttempt<'_> {
     pub(super) async fn commit_flush(
         &mut self,
         keys: Vec<TransactionKey>,
-        databases: &LeasedDatabases,
+        databases: Box<LeasedDatabases>,
     ) -> Result<(), Unfinished> {
         let checked = keys.iter().filter(|it| it.dependency != Dependency::None);
         let checked = Vec::from_iter(checked.map(|it| it.key.clone()));
         // The single-owner path stores no intents, so it also works in a full cache.
-        let condition = match databases.is_local() {
-            true if databases.confirm(&checked).await => None,
-            true => return Err(Unfinished::Conflict),
-            false => Some(databases.confirm(&checked).boxed()),
-        };
-        Ok(self.transaction.commit(keys, condition).await?)
+        if databases.is_local() {
+            return match databases.confirm(&checked).await {
+                true => Ok(self.transaction.commit(keys, None).await?),
+                false => Err(Unfinished::Conflict),
+            };
+        }
+        // The lease ends with the condition. Resolving can wait for another transaction, which the lease would block.
+        let condition = async move { databases.confirm(&checked).await }.boxed();
+        Ok(self.transaction.commit(keys, Some(condition)).await?)
     }
 
     /// Notes the keys of a database as missing, unless the workspace has read them.
