@@ -91,6 +91,7 @@ const DATA: u8 = 0;
 const HEADERS: u8 = 1;
 const SETTINGS: u8 = 4;
 const PING: u8 = 6;
+const GOAWAY: u8 = 7;
 const WINDOW_UPDATE: u8 = 8;
 const END_STREAM: u8 = 1;
 const END_HEADERS: u8 = 4;
@@ -155,7 +156,8 @@ impl Caller {
                             .await
                             .expect("it is open");
                     }
-                    HEADERS | SETTINGS | PING | WINDOW_UPDATE => {}
+                    // A node asks its clients to reconnect after its peers have joined. It serves them until they answer its PING.
+                    HEADERS | SETTINGS | PING | GOAWAY | WINDOW_UPDATE => {}
                     other => unreachable!("frame of kind {other}"),
                 }
             }
