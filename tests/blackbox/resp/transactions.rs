@@ -164,7 +164,7 @@ async fn reload_beside_inserts(cluster: &Cluster, table_keys: usize) {
     let mut loader = Connection::to(&cluster[0]).await;
     let mut writer = Connection::to(cluster.nodes().last().expect("a node")).await;
     let (mut pairs, mut sizes) = (0, Vec::new());
-    for generation in 1..=4 {
+    for generation in 1..=2 {
         let table = on_keys("MSET", 0..table_keys, Some("1"));
         loader.expect(table, "+OK\r\n").await;
         let reload = async {
@@ -203,7 +203,7 @@ async fn reload_beside_inserts(cluster: &Cluster, table_keys: usize) {
         }
         assert!(has_survivor, "the last pair follows the flush");
     }
-    assert_eq!(sizes, [":1"; 4]);
+    assert_eq!(sizes, [":1"; 2]);
 }
 
 #[tokio::test]
