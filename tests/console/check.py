@@ -5,7 +5,8 @@ Fails on any error in the browser's console, and on any request to another host.
 openssl. Exit codes: 0 passed, 1 failed, 77 Chromium is not installed.
 
 If a network address of the machine changes, Chromium aborts requests with ERR_NETWORK_CHANGED, even on loopback. The checks
-therefore run in their own network namespace, which needs `unshare` and `ip`. Without one, do not start or stop containers meanwhile.
+therefore run in their own network namespace, which needs `unshare` and `ip`. Without one, do not start or stop containers
+meanwhile.
 """
 
 import argparse
