@@ -47,11 +47,19 @@ impl DatedRoster {
     }
 
     /// Whether this roster lacks a member that the other one has admitted later. Without a later admission, a missing
-    /// member has left the ring.
+    /// member has left the ring. A member that is listed under another boot id has not left, so any later date counts.
     fn misses_admission_of(&self, other: &Self) -> bool {
-        other.has_date()
-            && other.admitted_millis.saturating_sub(self.admitted_millis) > SAME_ADMISSION_MILLIS
-            && other.state.lives().any(|it| !self.lists(it))
+        let later_millis = other.admitted_millis.saturating_sub(self.admitted_millis);
+        let is_missed = |member: RingMember| match self.boot_id_of(member.node_id) {
+            Some(boot_id) => boot_id != member.boot_id && later_millis > 0,
+            None => later_millis > SAME_ADMISSION_MILLIS,
+        };
+        other.has_date() && other.state.lives().any(is_missed)
+    }
+
+    fn boot_id_of(&self, node_id: NodeId) -> Option<BootId> {
+        let member = self.state.lives().find(|it| it.node_id == node_id);
+        member.map(|it| it.boot_id)
     }
 }
 

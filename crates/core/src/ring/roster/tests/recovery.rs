@@ -113,6 +113,25 @@ fn a_node_keeps_a_member_whose_admission_the_live_ring_has_missed() {
 }
 
 #[test]
+fn a_node_keeps_the_later_boot_id_of_a_member_even_if_the_dates_are_close() {
+    let view = view(&[active(1, formed_at(WALL, 1)), joining(3)]);
+    let saved = dated(4, WALL);
+    let with_other_boot = |admitted_millis| {
+        let mut roster = dated(4, admitted_millis);
+        roster.state.members[3].member.boot_id = BootId(44);
+        roster
+    };
+    let (earlier, later) = (with_other_boot(WALL - 20), with_other_boot(WALL + 20));
+    for (live, resumed) in [(&earlier, &saved), (&later, &later)] {
+        let mut recovery = Recovery::new(me(3), saved.clone(), Duration::ZERO);
+        recovery.note_answer(NodeId(9), Some(live));
+        recovery.note_live(Some(NodeId(9)), live.clone());
+        let decision = recovery.decide(&view, &OperatorCommands::default(), seconds(1));
+        assert_eq!(decision, Decision::Resume(resumed.clone()));
+    }
+}
+
+#[test]
 fn a_node_learns_of_a_crashed_member_whose_admission_it_has_missed() {
     let (mut informed, bootstrap) = formed(4);
     let down = active(4, bootstrap).is(Liveness::Down);
