@@ -25,7 +25,7 @@ mod single_owner;
 
 use std::{
     convert::Infallible,
-    sync::{Arc, Weak},
+    sync::{Arc, Weak, atomic::AtomicBool},
     time::Duration,
 };
 
@@ -208,6 +208,8 @@ pub struct DistributedTransaction<'a> {
     leased: Vec<Key>,
     /// Whether owners have rejected an intent for lack of memory.
     is_out_of_memory: bool,
+    /// Whether resolving has waited for another transaction, and has therefore released the leases.
+    has_waited: AtomicBool,
     /// See [`Self::wait_for_leases`].
     waits_for_leases: bool,
     /// After a commit, the changed keys. After a conflict, the keys that the attempt has restored to their old values.
@@ -272,6 +274,7 @@ impl TransactionCoordinator {
                 .map(|it| it.child("transaction", SpanKind::Internal)),
             leased: Vec::new(),
             is_out_of_memory: false,
+            has_waited: AtomicBool::new(false),
             waits_for_leases: false,
             rewritten: Vec::new(),
         }

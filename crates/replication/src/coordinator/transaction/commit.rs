@@ -343,7 +343,7 @@ impl DistributedTransaction<'_> {
         }
         if !changed.fits(&promise) {
             // The other version may be on one owner only. The next attempt must read it.
-            Box::pin(self.rewrite(key, None)).await?;
+            Box::pin(self.rewrite_once(key, None)).await?;
             return Err(Setback::Conflict);
         }
         changed.observed.promise = Some(Box::new(promise));

@@ -1,6 +1,6 @@
 //! The rounds of a transaction on one key: lease or prepare, and accept.
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering};
 
 use super::{DistributedTransaction, Setback};
 use crate::{
@@ -330,13 +330,18 @@ impl DistributedTransaction<'_> {
     pub(super) async fn rewrite(
         &self,
         key: &Key,
-        own: Option<(TransactionId, Outcome)>,
+        own: (TransactionId, Outcome),
     ) -> Result<(Option<Version>, Option<Version>), Setback> {
         let RequestOptions { deadline, .. } = self.round_options();
         let clock = &self.coordinator.context.clock;
         loop {
-            match self.rewrite_once(key, own).await {
+            match self.rewrite_once(key, Some(own)).await {
                 Err(Setback::Leased) if clock.monotonic() < deadline => {
+                    // The holder may in turn wait for another key of this transaction, whose lease each try would renew.
+                    if !self.has_waited.swap(true, Ordering::Relaxed) {
+                        let updates = &self.coordinator.updates;
+                        (self.leased.iter()).for_each(|it| updates.release(it, self.lease));
+                    }
                     // Without a third owner, two transactions can each have the lease at one owner.
                     self.coordinator.updates.release(key, self.claiming_lease());
                     clock.sleep(LEASE_PAUSE).await;
@@ -349,7 +354,8 @@ impl DistributedTransaction<'_> {
         }
     }
 
-    async fn rewrite_once(
+    /// Like [`Self::rewrite`], but fails if another transaction holds or claims the key.
+    pub(super) async fn rewrite_once(
         &self,
         key: &Key,
         own: Option<(TransactionId, Outcome)>,

@@ -184,7 +184,7 @@ impl DistributedTransaction<'_> {
                 yield_to_ready_tasks().await;
             }
         }
-        let own = Some((claim.id, Outcome::Committed));
+        let own = (claim.id, Outcome::Committed);
         let rewritten = in_waves(
             0..failed.len(),
             |_| 0,
@@ -289,7 +289,7 @@ impl DistributedTransaction<'_> {
                 }
             }
         }
-        let (found, after) = Box::pin(self.rewrite(key, Some((id, outcome)))).await?;
+        let (found, after) = Box::pin(self.rewrite(key, (id, outcome))).await?;
         let after = after.filter(|_| found == Some(version) || found == before);
         if let Some(after) = after.filter(|_| outcome == Outcome::Aborted) {
             let rewrites = &self.coordinator.context.rewrites;
