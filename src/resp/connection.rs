@@ -595,6 +595,7 @@ impl Connection {
             trace: None,
             place,
             accepts_local: false,
+            holds_leases: false,
         }
     }
 

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use shard_cache_sim::world::{HostId, HostState, network::Path};
+use rand::{RngExt as _, SeedableRng as _, rngs::SmallRng};
+use shard_cache_sim::world::{HostId, HostState, nanos, network::Path};
 
 use super::{
     redis_cluster::{RedisCluster, execute, path},
@@ -71,6 +72,46 @@ fn a_flush_in_a_transaction_is_serializable_although_another_node_stalls() {
     let cluster = RedisCluster::new(3, ROUND_TRIP);
     for delay in delays() {
         flush_beside_inserts(&cluster, delay, || cluster.world.pause(HostId(2), STALL));
+    }
+}
+
+#[test]
+fn flushes_that_lose_their_leases_wait_neither_for_each_other_nor_for_their_node() {
+    // A transaction that is blocked for good then outlasts a round.
+    let cluster = RedisCluster::with(3, Duration::from_millis(10), |_, config| {
+        config.server.limits.request_timeout = Duration::from_secs(30);
+    });
+    let (world, rng) = (&cluster.world, &mut SmallRng::seed_from_u64(1));
+    for round in 0..20 {
+        let until = world.now() + nanos(Duration::from_secs(3));
+        let repeat = |node, commands: &'static str| {
+            let world = world.clone();
+            cluster.spawn(node, |mut client| async move {
+                loop {
+                    let reply = execute(&mut client, commands).await;
+                    if reply.starts_with('-') || world.now() >= until {
+                        return reply;
+                    }
+                    world.sleep(ROUND_TRIP).await;
+                }
+            })
+        };
+        let reloads = [
+            repeat(0, "MULTI; FLUSHDB; MSET a1 1 a2 1; DBSIZE; EXEC"),
+            repeat(1, "MULTI; FLUSHDB; MSET b1 1 b2 1; DBSIZE; EXEC"),
+        ];
+        let _reads = repeat(2, "MGET a1 a2 b1 b2");
+        while world.now() < until {
+            let stall = Duration::from_millis(rng.random_range(0..300));
+            world.pause(HostId(rng.random_range(0..3)), stall);
+            run_for(world, Duration::from_millis(rng.random_range(0..300)));
+        }
+        run_for(world, Duration::from_secs(10));
+        for reload in reloads {
+            let reply = reload.try_recv();
+            let expected = Ok("*3\r\n+OK\r\n+OK\r\n:2");
+            assert_eq!(reply.as_deref(), expected, "round {round}");
+        }
     }
 }
 

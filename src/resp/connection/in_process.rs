@@ -94,6 +94,7 @@ impl InProcessClient {
             trace: None,
             place,
             accepts_local: false,
+            holds_leases: false,
         }
     }
 

@@ -249,7 +249,9 @@ impl Requests {
             let output = &mut answer;
             let work = |began| async move {
                 // Counts and scans would take the intents of acknowledged transactions for values.
-                guard.coordinator.transactions.await_resolutions().await;
+                if !self.holds_leases {
+                    guard.coordinator.transactions.await_resolutions().await;
+                }
                 *output =
                     ask(guard.deadline(began, Some(TIMEOUT.max(guard.limits.request_timeout)))?)
                         .await?;

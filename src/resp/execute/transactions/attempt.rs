@@ -129,6 +129,9 @@ impl<'a> GroupAttempt<'a> {
         // A transaction with questions has a group of its own.
         let has_questions = group.first().has_questions();
         if has_questions {
+            // Resolving an earlier transaction can need a key that this one leases.
+            let transactions = &route.guard.coordinator.transactions;
+            Box::pin(transactions.await_resolutions()).await;
             self.request_flush_markers(&mut state.workspace);
         }
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();

@@ -94,6 +94,7 @@ impl Port {
             trace,
             place: ReplyPlace::Combined,
             accepts_local: false,
+            holds_leases: false,
         };
         let part = Arc::new(Part {
             members,

@@ -16,6 +16,7 @@ use crate::{
         commands::{command::Question, entry::Life, scanning::ScanOptions},
         execute::{
             pending_keys::listed_names,
+            requests::Requests,
             scripts::{TransactionState, next_cursor},
             workspace::Workspace,
         },
@@ -68,7 +69,7 @@ impl GroupAttempt<'_> {
             self.load(state, true).await?;
         }
         for (place, database, question) in transaction.questions() {
-            let requests = self.requests.with_new_deadline();
+            let requests = self.question_requests();
             let reply = match question {
                 Question::Flush | Question::FlushAll => continue,
                 _ if transaction.flushes_before(place, database) => continue,
@@ -134,7 +135,7 @@ impl GroupAttempt<'_> {
         let mut options = ScanOptions::FIRST;
         options.is_for_deletion = true;
         loop {
-            let (requests, question) = (self.requests.with_new_deadline(), options.clone());
+            let (requests, question) = (self.question_requests(), options.clone());
             let page = (requests.ask_cluster(database, Question::Scan(question))).await;
             let parts = match &page {
                 Reply::Array(parts) => &parts[..],
@@ -160,6 +161,13 @@ impl GroupAttempt<'_> {
             options.cursor = cursor;
             // A single node answers without waiting, so the timers that renew the leases would not fire.
             yield_to_sockets().await;
+        }
+    }
+
+    fn question_requests(&self) -> Requests {
+        Requests {
+            holds_leases: true,
+            ..self.requests.with_new_deadline()
         }
     }
 
