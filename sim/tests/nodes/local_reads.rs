@@ -1,9 +1,11 @@
 //! What local reads promise, and when they need a quorum.
 
-use std::time::Duration;
+use std::{sync::mpsc, time::Duration};
 
-use shard_cache_node::telemetry::NonLocalCause;
-use shard_cache_sim::world::{HostId, network::Path};
+use shard_cache_node::{grpc::cache::CacheApi, telemetry::NonLocalCause};
+use shard_cache_proto::cache::{SetRequest, set_request::Data};
+use shard_cache_sim::world::{HostId, HostState, network::Path};
+use tonic::metadata::MetadataMap;
 
 use super::{
     redis_cluster::{RedisCluster, execute, path},
@@ -206,4 +208,81 @@ fn local_reads_continue_while_another_owner_is_down() {
         .into_iter()
         .for_each(|peer| connect(&cluster, 2, peer, true));
     assert!((0..1000).all(|_| local(&cluster, "GET a").is_some()));
+}
+
+#[test]
+fn slots_with_few_keys_become_whole_within_a_few_round_trips() {
+    let cluster = RedisCluster::with(3, ROUND_TRIP, |_, config| {
+        config.cluster.slots = Some(4096);
+    });
+    until_local(&cluster, "GET a");
+    let local_misses = |prefix: &str| {
+        let reads = Vec::from_iter((0..900).map(|number| {
+            let read = format!("GET {prefix}{number}");
+            cluster.spawn(
+                0,
+                |mut client| async move { execute(&mut client, &read).await },
+            )
+        }));
+        run_for(&cluster.world, ROUND_TRIP / 2);
+        let replies = reads.iter().filter_map(|it| it.try_recv().ok());
+        replies.filter(|it| it == "$-1").count()
+    };
+    assert!(local_misses("first") < 50);
+    run_for(&cluster.world, ROUND_TRIP * 8);
+    let count = local_misses("second");
+    assert!(count > 800, "{count} of 900 misses are local");
+}
+
+/// Nodes 1 and 2 get 20 000 gRPC writes per second in total, and `fault` hits the reader. A shed write is not repeated.
+fn write_while_the_reader_fails(fault: impl Fn(&RedisCluster)) {
+    let cluster = RedisCluster::new(3, Duration::from_millis(2));
+    let _reads = cluster.spawn(0, |mut client| {
+        let world = cluster.world.clone();
+        async move {
+            loop {
+                execute(&mut client, "GET a").await;
+                world.sleep(Duration::from_millis(10)).await;
+            }
+        }
+    });
+    run_for(&cluster.world, Duration::from_secs(1));
+    let (sender, results) = mpsc::channel();
+    for number in 0..8000 {
+        if number == 1000 {
+            assert!(cluster.nodes[0].metrics().local_read_slots.get() > 0);
+            fault(&cluster);
+        }
+        let node = 1 + number % 2;
+        let api = CacheApi::new(cluster.nodes[usize::from(node)].guard());
+        let (world, sender) = (cluster.world.clone(), sender.clone());
+        cluster.world.spawn(HostId(node), async move {
+            let request = SetRequest {
+                key: format!("key{number}"),
+                data: Some(Data::Value("1".into())),
+                ..SetRequest::default()
+            };
+            let began = world.now();
+            let result = api.execute(&MetadataMap::new(), request).await;
+            drop(sender.send(result.map(|_| Duration::from_nanos(world.now() - began))));
+        });
+        run_for(&cluster.world, Duration::from_micros(50));
+    }
+    run_for(&cluster.world, Duration::from_secs(1));
+    let pauses = Vec::from_iter(results.try_iter().map(Result::unwrap));
+    assert_eq!(pauses.len(), 8000);
+    let longest = pauses.into_iter().max().unwrap();
+    assert!((100..200).contains(&longest.as_millis()), "{longest:?}");
+}
+
+#[test]
+fn no_write_is_shed_while_a_crashed_reader_has_its_permits() {
+    for state in [HostState::Ended, HostState::Gone] {
+        write_while_the_reader_fails(|it| it.world.crash(HostId(0), state));
+    }
+}
+
+#[test]
+fn no_write_is_shed_while_a_frozen_reader_has_its_permits() {
+    write_while_the_reader_fails(|it| it.world.pause(HostId(0), Duration::from_secs(5)));
 }

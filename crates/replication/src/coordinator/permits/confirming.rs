@@ -22,8 +22,11 @@ const STEP_INTERVAL: Duration = Duration::from_millis(20);
 /// The pause while further slots wait for their comparison, as all do after a reset.
 const BACKLOG_INTERVAL: Duration = Duration::from_millis(2);
 const STEP_TIMEOUT: Duration = Duration::from_millis(250);
-/// Maximum number of slots that one step compares. Making a slot whole takes time in proportion to its keys.
-const STEP_SLOTS_MAX: usize = 128;
+/// One step compares slots with about this many keys, because making a slot whole takes time in proportion to its keys.
+const STEP_KEYS: usize = 1 << 16;
+/// The bounds of the slots in one step, which takes a round trip. With more, links would treat the message as large.
+const STEP_SLOTS_MIN: usize = 128;
+const STEP_SLOTS_MAX: usize = 960;
 /// The pause after a comparison of a slot. It doubles with each failure, because owners that evict never agree.
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
@@ -84,8 +87,9 @@ impl PermitCoordinator {
                 context.store.whole_digest(slot)?,
             ))
         });
-        let compared = Vec::from_iter(comparable.take(STEP_SLOTS_MAX));
-        let (is_full, mut whole_count) = (compared.len() == STEP_SLOTS_MAX, 0);
+        let step_slots = self.step_slots(readable.as_deref());
+        let compared = Vec::from_iter(comparable.take(step_slots));
+        let (is_full, mut whole_count) = (compared.len() == step_slots, 0);
         if is_full {
             context.reader.has_work.notify_one();
         }
@@ -118,6 +122,12 @@ impl PermitCoordinator {
             backoff.until = now.monotonic + backoff.pause;
         }
         is_full && whole_count > 0
+    }
+
+    fn step_slots(&self, readable: Option<&Readable>) -> usize {
+        let slots = readable.map_or(0, Readable::slot_count);
+        let keys = self.context.store.stats().entries;
+        (STEP_KEYS * slots / keys.max(1)).clamp(STEP_SLOTS_MIN, STEP_SLOTS_MAX)
     }
 
     /// The other owners of a slot, if this node has the permits of all of them.
