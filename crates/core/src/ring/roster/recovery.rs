@@ -47,7 +47,8 @@ impl DatedRoster {
     }
 
     /// Whether this roster lacks a member that the other one has admitted later. Without a later admission, a missing
-    /// member has left the ring. A member that is listed under another boot id has not left, so any later date counts.
+    /// member has left the ring. If the rosters list a member under different boot ids, the one with the later date probably has
+    /// the later boot id. That is not certain, because the date can belong to the admission of another member.
     fn misses_admission_of(&self, other: &Self) -> bool {
         let later_millis = other.admitted_millis.saturating_sub(self.admitted_millis);
         let is_missed = |member: RingMember| match self.boot_id_of(member.node_id) {

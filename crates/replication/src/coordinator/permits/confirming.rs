@@ -24,7 +24,8 @@ const BACKLOG_INTERVAL: Duration = Duration::from_millis(2);
 const STEP_TIMEOUT: Duration = Duration::from_millis(250);
 /// One step compares slots with about this many keys, because making a slot whole takes time in proportion to its keys.
 const STEP_KEYS: usize = 1 << 16;
-/// The bounds of the slots in one step, which takes a round trip. With more, links would treat the message as large.
+/// The bounds of the slots in one step, which takes a round trip. The maximum keeps the message below 16 KiB, above which links
+/// let smaller operations pass it.
 const STEP_SLOTS_MIN: usize = 128;
 const STEP_SLOTS_MAX: usize = 960;
 /// The pause after a comparison of a slot. It doubles with each failure, because owners that evict never agree.

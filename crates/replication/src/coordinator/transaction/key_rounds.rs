@@ -354,7 +354,7 @@ impl DistributedTransaction<'_> {
         }
     }
 
-    /// Like [`Self::rewrite`], but fails if another transaction holds or claims the key.
+    /// One try of [`Self::rewrite`]. It releases no lease.
     pub(super) async fn rewrite_once(
         &self,
         key: &Key,
