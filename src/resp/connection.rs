@@ -595,7 +595,7 @@ impl Connection {
             trace: None,
             place,
             accepts_local: false,
-            holds_leases: false,
+            has_awaited_resolving: false,
         }
     }
 

@@ -75,44 +75,66 @@ fn a_flush_in_a_transaction_is_serializable_although_another_node_stalls() {
     }
 }
 
-#[test]
-fn flushes_that_lose_their_leases_wait_neither_for_each_other_nor_for_their_node() {
-    // A transaction that is blocked for good then outlasts a round.
-    let cluster = RedisCluster::with(3, Duration::from_millis(10), |_, config| {
+/// A transaction that is blocked until its timeout then outlasts a round of [`repeat_beside_stalls`].
+fn patient_cluster(size: u16) -> RedisCluster {
+    RedisCluster::with(size, Duration::from_millis(10), |_, config| {
         config.server.limits.request_timeout = Duration::from_secs(30);
-    });
+    })
+}
+
+/// In each round, clients repeat their commands for 3 s, while random nodes stall. A client is its node, its commands, and the
+/// start of their last reply.
+fn repeat_beside_stalls(cluster: &RedisCluster, clients: &[(u16, &str, &str)]) {
     let (world, rng) = (&cluster.world, &mut SmallRng::seed_from_u64(1));
+    let size = u16::try_from(cluster.nodes.len()).unwrap();
     for round in 0..20 {
         let until = world.now() + nanos(Duration::from_secs(3));
-        let repeat = |node, commands: &'static str| {
-            let world = world.clone();
+        let replies = Vec::from_iter(clients.iter().map(|&(node, commands, _)| {
+            let (world, commands) = (world.clone(), commands.to_owned());
             cluster.spawn(node, |mut client| async move {
                 loop {
-                    let reply = execute(&mut client, commands).await;
+                    let reply = execute(&mut client, &commands).await;
                     if reply.starts_with('-') || world.now() >= until {
                         return reply;
                     }
                     world.sleep(ROUND_TRIP).await;
                 }
             })
-        };
-        let reloads = [
-            repeat(0, "MULTI; FLUSHDB; MSET a1 1 a2 1; DBSIZE; EXEC"),
-            repeat(1, "MULTI; FLUSHDB; MSET b1 1 b2 1; DBSIZE; EXEC"),
-        ];
-        let _reads = repeat(2, "MGET a1 a2 b1 b2");
+        }));
         while world.now() < until {
             let stall = Duration::from_millis(rng.random_range(0..300));
-            world.pause(HostId(rng.random_range(0..3)), stall);
+            world.pause(HostId(rng.random_range(0..size)), stall);
             run_for(world, Duration::from_millis(rng.random_range(0..300)));
         }
         run_for(world, Duration::from_secs(10));
-        for reload in reloads {
-            let reply = reload.try_recv();
-            let expected = Ok("*3\r\n+OK\r\n+OK\r\n:2");
-            assert_eq!(reply.as_deref(), expected, "round {round}");
+        for (reply, (_, commands, expected)) in replies.iter().zip(clients) {
+            let reply = reply.try_recv();
+            let is_expected = reply.as_ref().is_ok_and(|it| it.starts_with(expected));
+            assert!(is_expected, "round {round}, {commands}: {reply:?}");
         }
     }
+}
+
+#[test]
+fn flushes_that_lose_their_leases_wait_neither_for_each_other_nor_for_their_node() {
+    let reloaded = "*3\r\n+OK\r\n+OK\r\n:2";
+    let clients = [
+        (0, "MULTI; FLUSHDB; MSET a1 1 a2 1; DBSIZE; EXEC", reloaded),
+        (1, "MULTI; FLUSHDB; MSET b1 1 b2 1; DBSIZE; EXEC", reloaded),
+        (2, "MGET a1 a2 b1 b2", "*4"),
+    ];
+    repeat_beside_stalls(&patient_cluster(3), &clients);
+}
+
+#[test]
+fn a_script_that_counts_keys_does_not_block_the_resolving_that_it_waits_for() {
+    let cluster = patient_cluster(5);
+    let names = Vec::from_iter(cluster.keys(false).take(2));
+    let (first, second) = (&names[0], &names[1]);
+    let script = "redis.call('DEL',KEYS[1],KEYS[2])return(redis.call('DBSIZE'))";
+    let commands = format!("MSET {first} 1 {second} 1; EVAL {script} 2 {first} {second}");
+    let read = format!("MGET {first} {second}");
+    repeat_beside_stalls(&cluster, &[(0, &commands, ":"), (1, &read, "*2")]);
 }
 
 #[test]

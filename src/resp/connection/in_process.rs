@@ -94,7 +94,7 @@ impl InProcessClient {
             trace: None,
             place,
             accepts_local: false,
-            holds_leases: false,
+            has_awaited_resolving: false,
         }
     }
 

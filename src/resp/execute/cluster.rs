@@ -249,7 +249,7 @@ impl Requests {
             let output = &mut answer;
             let work = |began| async move {
                 // Counts and scans would take the intents of acknowledged transactions for values.
-                if !self.holds_leases {
+                if !self.has_awaited_resolving {
                     guard.coordinator.transactions.await_resolutions().await;
                 }
                 *output =

@@ -94,7 +94,7 @@ impl Port {
             trace,
             place: ReplyPlace::Combined,
             accepts_local: false,
-            holds_leases: false,
+            has_awaited_resolving: false,
         };
         let part = Arc::new(Part {
             members,

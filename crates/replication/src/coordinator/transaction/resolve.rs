@@ -71,6 +71,12 @@ impl TransactionCoordinator {
 }
 
 impl DistributedTransaction<'_> {
+    /// Whether this attempt has leases while the node resolves other transactions, which may need the same keys.
+    #[must_use]
+    pub fn may_block_resolving(&self) -> bool {
+        !self.leased.is_empty() && self.coordinator.is_resolving()
+    }
+
     /// Resolves the intents of a committed transaction, in the background unless they are many or large.
     pub(super) async fn resolve_committed(&mut self, changed: Vec<Changed>, claim: Claim) {
         let mut accepts = Vec::with_capacity(changed.len());
@@ -160,7 +166,7 @@ impl DistributedTransaction<'_> {
     }
 
     /// Runs the accept rounds, and both rounds for each key where that fails. Then reuses the decision record.
-    async fn resolve_by(&self, accepts: &[Accept], claim: Claim) {
+    async fn resolve_by(&mut self, accepts: &[Accept], claim: Claim) {
         let (mut failed, mut rest) = (Vec::new(), accepts);
         while !rest.is_empty() {
             let (mut wave, mut bytes) = (Vec::new(), 0);
@@ -183,6 +189,10 @@ impl DistributedTransaction<'_> {
             if !rest.is_empty() {
                 yield_to_ready_tasks().await;
             }
+        }
+        // In the background, the transaction does not know its leases yet. It must release them if it waits.
+        if !failed.is_empty() && self.leased.is_empty() {
+            self.leased = accepts.iter().map(|it| it.key.clone()).collect();
         }
         let own = (claim.id, Outcome::Committed);
         let rewritten = in_waves(

@@ -164,9 +164,25 @@ impl GroupAttempt<'_> {
         }
     }
 
-    fn question_requests(&self) -> Requests {
+    /// Waits once until the node has resolved the transactions that it has acknowledged. These can need the keys that this attempt
+    /// has leased. In that case the attempt ends, and the next one waits before it takes leases.
+    pub(super) async fn await_resolving(&mut self) -> Result<(), Unfinished> {
+        if self.has_awaited_resolving {
+            return Ok(());
+        }
+        if self.transaction.may_block_resolving() {
+            self.plan.awaits_resolving = true;
+            return Err(Unfinished::Conflict);
+        }
+        let transactions = &self.requests.route.guard.coordinator.transactions;
+        transactions.await_resolutions().await;
+        self.has_awaited_resolving = true;
+        Ok(())
+    }
+
+    pub(super) fn question_requests(&self) -> Requests {
         Requests {
-            holds_leases: true,
+            has_awaited_resolving: self.has_awaited_resolving,
             ..self.requests.with_new_deadline()
         }
     }
