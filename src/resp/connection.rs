@@ -595,7 +595,6 @@ impl Connection {
             trace: None,
             place,
             accepts_local: false,
-            has_awaited_resolving: false,
         }
     }
 

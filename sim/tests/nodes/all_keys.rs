@@ -127,7 +127,7 @@ fn flushes_that_lose_their_leases_wait_neither_for_each_other_nor_for_their_node
 }
 
 #[test]
-fn a_script_that_counts_keys_does_not_block_the_resolving_that_it_waits_for() {
+fn a_script_that_counts_keys_does_not_wait_for_an_earlier_transaction_on_its_keys() {
     let cluster = patient_cluster(5);
     let names = Vec::from_iter(cluster.keys(false).take(2));
     let (first, second) = (&names[0], &names[1]);
@@ -135,6 +135,26 @@ fn a_script_that_counts_keys_does_not_block_the_resolving_that_it_waits_for() {
     let commands = format!("MSET {first} 1 {second} 1; EVAL {script} 2 {first} {second}");
     let read = format!("MGET {first} {second}");
     repeat_beside_stalls(&cluster, &[(0, &commands, ":"), (1, &read, "*2")]);
+}
+
+#[test]
+fn counts_scans_and_flushes_see_a_transaction_that_is_still_resolving() {
+    let steps = "MSET a 1 b 1 c 1; MULTI; DEL a b; SET d 1; EXEC";
+    for size in [3, 5] {
+        let cluster = RedisCluster::new(size, ROUND_TRIP);
+        for node in 0..size {
+            for (question, expected) in [
+                ("DBSIZE", ":2"),
+                ("KEYS [abd]", "*1\r\n$1\r\nd"),
+                ("MULTI; SET a 1; DBSIZE; EXEC", "*2\r\n+OK\r\n:3"),
+                ("FLUSHDB; EXISTS a b c d", ":0"),
+            ] {
+                let (reply, _) = cluster.execute(node, &format!("{steps}; {question}"));
+                assert_eq!(reply, expected, "{question} at node {node} of {size}");
+            }
+            assert_eq!(cluster.execute(node, "DBSIZE").0, ":0");
+        }
+    }
 }
 
 #[test]

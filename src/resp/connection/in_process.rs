@@ -94,7 +94,6 @@ impl InProcessClient {
             trace: None,
             place,
             accepts_local: false,
-            has_awaited_resolving: false,
         }
     }
 

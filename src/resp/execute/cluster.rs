@@ -248,10 +248,6 @@ impl Requests {
         {
             let output = &mut answer;
             let work = |began| async move {
-                // Counts and scans would take the intents of acknowledged transactions for values.
-                if !self.has_awaited_resolving {
-                    guard.coordinator.transactions.await_resolutions().await;
-                }
                 *output =
                     ask(guard.deadline(began, Some(TIMEOUT.max(guard.limits.request_timeout)))?)
                         .await?;

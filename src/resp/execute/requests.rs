@@ -187,8 +187,6 @@ pub(in crate::resp) struct Requests {
     pub(in crate::resp) place: ReplyPlace,
     /// Whether an owner may answer the command's reads from its own copy.
     pub(in crate::resp) accepts_local: bool,
-    /// Whether the command's transaction has waited for the node's resolving. Its leases could block a further wait.
-    pub(in crate::resp) has_awaited_resolving: bool,
 }
 
 impl Requests {
@@ -208,7 +206,6 @@ impl Requests {
             trace: self.trace.clone(),
             place: self.place,
             accepts_local: self.accepts_local,
-            has_awaited_resolving: self.has_awaited_resolving,
         }
     }
 
@@ -231,7 +228,6 @@ impl Requests {
             trace: self.trace.clone(),
             place: self.place,
             accepts_local: false,
-            has_awaited_resolving: self.has_awaited_resolving,
         }
     }
 

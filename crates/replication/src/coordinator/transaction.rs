@@ -25,7 +25,10 @@ mod single_owner;
 
 use std::{
     convert::Infallible,
-    sync::{Arc, Weak, atomic::AtomicBool},
+    sync::{
+        Arc, Weak,
+        atomic::{AtomicBool, AtomicUsize},
+    },
     time::Duration,
 };
 
@@ -38,7 +41,7 @@ use crate::{
         context::{CoordinatorContext, recorder::Recorder},
         read::ReadCoordinator,
         single_owner::FastPath,
-        transaction::{decisions::DecisionRecords, resolve::Resolutions, sequencer::Sequencing},
+        transaction::{decisions::DecisionRecords, sequencer::Sequencing},
         update::UpdateCoordinator,
     },
     intent::Content,
@@ -224,7 +227,8 @@ pub struct TransactionCoordinator {
     fast_path: Arc<FastPath>,
     decision_records: DecisionRecords,
     sequencing: Sequencing,
-    resolutions: Resolutions,
+    /// The number of transactions whose intents this node resolves in the background. The decision records bound it.
+    resolving: AtomicUsize,
     /// For the tasks that resolve intents.
     weak_self: Weak<Self>,
 }
@@ -243,7 +247,7 @@ impl TransactionCoordinator {
             fast_path: Arc::clone(fast_path),
             decision_records: DecisionRecords::of_decisions(),
             sequencing: Sequencing::default(),
-            resolutions: Resolutions::default(),
+            resolving: AtomicUsize::new(0),
             weak_self: weak_self.clone(),
         })
     }

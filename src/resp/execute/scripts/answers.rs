@@ -86,12 +86,6 @@ impl Answers {
         !self.missing.is_empty()
     }
 
-    /// Whether a missing question is about keys, such as DBSIZE.
-    pub(in crate::resp) fn misses_keys(&self) -> bool {
-        use Question::{Count, Keys, RandomKey, Scan};
-        (self.missing.iter()).any(|it| matches!(it.1, Scan(_) | Keys(_) | RandomKey | Count))
-    }
-
     fn insert(&mut self, asked: &Asked, reply: Reply, workspace: &mut Workspace) {
         workspace.charge(reply.encoded_bytes());
         self.set(asked, Answer::Known(reply), workspace);

@@ -48,8 +48,6 @@ pub(super) struct Plan {
     pub(super) is_long: bool,
     /// The id of the first attempt that has failed.
     pub(super) waiting_since: Option<Version>,
-    /// Whether to wait for the node's resolving before the first lease, because a script reads all keys.
-    pub(super) awaits_resolving: bool,
 }
 
 impl Plan {
@@ -72,7 +70,6 @@ pub(super) struct GroupAttempt<'a> {
     tracked: Vec<TrackedRequest<'a>>,
     /// The node's number of kills when the attempt began.
     kills: u64,
-    has_awaited_resolving: bool,
 }
 
 impl<'a> GroupAttempt<'a> {
@@ -92,7 +89,6 @@ impl<'a> GroupAttempt<'a> {
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
             kills: requests.route.port.busy_scripts.kills(),
-            has_awaited_resolving: false,
         }
     }
 
@@ -132,9 +128,6 @@ impl<'a> GroupAttempt<'a> {
         }
         // A transaction with questions has a group of its own.
         let has_questions = group.first().has_questions();
-        if has_questions || self.plan.awaits_resolving {
-            Box::pin(self.await_resolving()).await?;
-        }
         if has_questions {
             self.request_flush_markers(&mut state.workspace);
         }
@@ -241,11 +234,10 @@ impl<'a> GroupAttempt<'a> {
             restarts += u32::from(state.workspace.has_missing());
             self.load(&mut state, false).await?;
             if state.answers.has_missing() {
-                if state.answers.misses_keys() {
-                    Box::pin(self.await_resolving()).await?;
-                }
-                let requests = self.question_requests();
-                let loaded = (state.answers).load(&requests, &mut state.workspace, &mut load_time);
+                let loaded =
+                    state
+                        .answers
+                        .load(self.requests, &mut state.workspace, &mut load_time);
                 Box::pin(self.unless_killed(loaded))
                     .await?
                     .map_err(Unfinished::Fault)?;

@@ -94,7 +94,6 @@ impl Port {
             trace,
             place: ReplyPlace::Combined,
             accepts_local: false,
-            has_awaited_resolving: false,
         };
         let part = Arc::new(Part {
             members,

@@ -4,17 +4,10 @@
 //! quorum has the intent, that ballot needs no prepare round. After a commit, the coordinator stores its own copies, and
 //! replies without waiting for its peers.
 
-use std::{
-    collections::BTreeSet,
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
-};
+use std::sync::{Arc, atomic::Ordering};
 
 use bytes::Bytes;
 use futures_util::{FutureExt as _, future::join_all};
-use tokio::sync::Notify;
 
 use super::{
     DistributedTransaction, PROMISED_KEYS_MAX, Rewritten, Setback, WAVE_BYTES_MAX,
@@ -33,50 +26,17 @@ use crate::{
     patch::{DELTA_VALUE_BYTES_MIN, Patch},
     receipts::ReceiptList,
     store::{Record, Value},
-    sync::{Mutex, lock},
     workers::yield_to_ready_tasks,
 };
-
-/// The transactions whose intents this node resolves in the background. The number of decision records bounds them.
-#[derive(Default)]
-pub(super) struct Resolutions {
-    running: Mutex<BTreeSet<u64>>,
-    begun: AtomicU64,
-    ended: Notify,
-}
 
 impl TransactionCoordinator {
     /// Whether a committed transaction still replaces its intents in the background.
     pub(in crate::coordinator) fn is_resolving(&self) -> bool {
-        !lock(&self.resolutions.running).is_empty()
-    }
-
-    /// Waits until a write quorum has the values of all transactions to which this node has replied. Until then, counts and scans
-    /// can take an intent for a value.
-    pub async fn await_resolutions(&self) {
-        let Resolutions {
-            running,
-            begun,
-            ended,
-        } = &self.resolutions;
-        let later = begun.load(Ordering::Acquire);
-        loop {
-            let ended = ended.notified();
-            if lock(running).first().is_none_or(|oldest| *oldest >= later) {
-                return;
-            }
-            ended.await;
-        }
+        self.resolving.load(Ordering::Acquire) > 0
     }
 }
 
 impl DistributedTransaction<'_> {
-    /// Whether this attempt has leases while the node resolves other transactions, which may need the same keys.
-    #[must_use]
-    pub fn may_block_resolving(&self) -> bool {
-        !self.leased.is_empty() && self.coordinator.is_resolving()
-    }
-
     /// Resolves the intents of a committed transaction, in the background unless they are many or large.
     pub(super) async fn resolve_committed(&mut self, changed: Vec<Changed>, claim: Claim) {
         let mut accepts = Vec::with_capacity(changed.len());
@@ -102,15 +62,13 @@ impl DistributedTransaction<'_> {
         let Some(coordinator) = self.coordinator.weak_self.upgrade().filter(|_| is_small) else {
             return self.resolve_by(&accepts, claim).await;
         };
-        let number = coordinator.resolutions.begun.fetch_add(1, Ordering::AcqRel);
-        lock(&coordinator.resolutions.running).insert(number);
+        coordinator.resolving.fetch_add(1, Ordering::AcqRel);
         let (options, lease, step) = (self.options, self.lease, self.step.take());
         let mut resolving = Box::pin(async move {
             let mut transaction = coordinator.begin_transaction(options, None);
             (transaction.lease, transaction.step) = (lease, step);
             transaction.resolve_by(&accepts, claim).await;
-            lock(&coordinator.resolutions.running).remove(&number);
-            coordinator.resolutions.ended.notify_waiters();
+            coordinator.resolving.fetch_sub(1, Ordering::AcqRel);
         });
         // The first poll stores this node's copies, and queues the others before any later request of the client.
         if (&mut resolving).now_or_never().is_none() {

@@ -16,7 +16,6 @@ use crate::{
         commands::{command::Question, entry::Life, scanning::ScanOptions},
         execute::{
             pending_keys::listed_names,
-            requests::Requests,
             scripts::{TransactionState, next_cursor},
             workspace::Workspace,
         },
@@ -69,7 +68,7 @@ impl GroupAttempt<'_> {
             self.load(state, true).await?;
         }
         for (place, database, question) in transaction.questions() {
-            let requests = self.question_requests();
+            let requests = self.requests.with_new_deadline();
             let reply = match question {
                 Question::Flush | Question::FlushAll => continue,
                 _ if transaction.flushes_before(place, database) => continue,
@@ -135,7 +134,7 @@ impl GroupAttempt<'_> {
         let mut options = ScanOptions::FIRST;
         options.is_for_deletion = true;
         loop {
-            let (requests, question) = (self.question_requests(), options.clone());
+            let (requests, question) = (self.requests.with_new_deadline(), options.clone());
             let page = (requests.ask_cluster(database, Question::Scan(question))).await;
             let parts = match &page {
                 Reply::Array(parts) => &parts[..],
@@ -161,29 +160,6 @@ impl GroupAttempt<'_> {
             options.cursor = cursor;
             // A single node answers without waiting, so the timers that renew the leases would not fire.
             yield_to_sockets().await;
-        }
-    }
-
-    /// Waits once until the node has resolved the transactions that it has acknowledged. These can need the keys that this attempt
-    /// has leased. In that case the attempt ends, and the next one waits before it takes leases.
-    pub(super) async fn await_resolving(&mut self) -> Result<(), Unfinished> {
-        if self.has_awaited_resolving {
-            return Ok(());
-        }
-        if self.transaction.may_block_resolving() {
-            self.plan.awaits_resolving = true;
-            return Err(Unfinished::Conflict);
-        }
-        let transactions = &self.requests.route.guard.coordinator.transactions;
-        transactions.await_resolutions().await;
-        self.has_awaited_resolving = true;
-        Ok(())
-    }
-
-    pub(super) fn question_requests(&self) -> Requests {
-        Requests {
-            has_awaited_resolving: self.has_awaited_resolving,
-            ..self.requests.with_new_deadline()
         }
     }
 
