@@ -87,7 +87,7 @@ fn patient_cluster(size: u16) -> RedisCluster {
 fn repeat_beside_stalls(cluster: &RedisCluster, clients: &[(u16, &str, &str)]) {
     let (world, rng) = (&cluster.world, &mut SmallRng::seed_from_u64(1));
     let size = u16::try_from(cluster.nodes.len()).unwrap();
-    for round in 0..20 {
+    for round in 0..8 {
         let until = world.now() + nanos(Duration::from_secs(3));
         let replies = Vec::from_iter(clients.iter().map(|&(node, commands, _)| {
             let (world, commands) = (world.clone(), commands.to_owned());

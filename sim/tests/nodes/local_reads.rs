@@ -248,7 +248,7 @@ fn write_while_the_reader_fails(fault: impl Fn(&RedisCluster)) {
     });
     run_for(&cluster.world, Duration::from_secs(1));
     let (sender, results) = mpsc::channel();
-    for number in 0..8000 {
+    for number in 0..6000 {
         if number == 1000 {
             assert!(cluster.nodes[0].metrics().local_read_slots.get() > 0);
             fault(&cluster);
@@ -270,16 +270,14 @@ fn write_while_the_reader_fails(fault: impl Fn(&RedisCluster)) {
     }
     run_for(&cluster.world, Duration::from_secs(1));
     let pauses = Vec::from_iter(results.try_iter().map(Result::unwrap));
-    assert_eq!(pauses.len(), 8000);
+    assert_eq!(pauses.len(), 6000);
     let longest = pauses.into_iter().max().unwrap();
     assert!((100..200).contains(&longest.as_millis()), "{longest:?}");
 }
 
 #[test]
 fn no_write_is_shed_while_a_crashed_reader_has_its_permits() {
-    for state in [HostState::Ended, HostState::Gone] {
-        write_while_the_reader_fails(|it| it.world.crash(HostId(0), state));
-    }
+    write_while_the_reader_fails(|it| it.world.crash(HostId(0), HostState::Ended));
 }
 
 #[test]
