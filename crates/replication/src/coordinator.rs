@@ -57,7 +57,7 @@ use crate::{
     context::NodeContext,
     coordinator::{
         context::{CoordinatorContext, RequestAttempt, recorder::Recorder},
-        read::{ReadCoordinator, ReadPlan, Settler},
+        read::{ReadCoordinator, ReadPlan, SettlePolicy, Settler, UNSETTLED},
         request::{Execution, PROMPT_RECORD},
         single_owner::FastPath,
         transaction::TransactionCoordinator,
@@ -65,11 +65,11 @@ use crate::{
         write::WriteCoordinator,
     },
     key::Key,
-    operation::{Failure, Kind, Operation, OperationReply, Projection, UpdateResults},
+    operation::{Failure, Kind, Lease, Operation, OperationReply, Projection, UpdateResults},
     store::Record,
     telemetry::Op,
     transport::Completions as _,
-    update::{Change, Condition, Function, UpdateError},
+    update::{Change, Condition, Function, Update, UpdateError},
 };
 
 pub use shard_cache_core::quorum;
@@ -171,19 +171,32 @@ impl Coordinator {
     }
 
     /// Returns whether a key has a value. Scans use this method. Its reads count neither as accesses nor as requests.
+    /// `lease` is set if the transaction that scans holds the key.
     ///
     /// # Errors
     /// [`RequestError`]
-    pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
+    pub async fn exists(
+        &self,
+        key: &Key,
+        lease: Option<&Lease>,
+        deadline: Monotonic,
+    ) -> Result<bool, RequestError> {
         let options = RequestOptions {
             detail: Detail::WithoutAccess,
             ..RequestOptions::quorum(self.context.clock.monotonic(), deadline)
         };
-        let (plan, recorder) = (
-            ReadPlan::of(Projection::Version),
-            Recorder::off(&self.context),
-        );
-        Ok(self.reads.read(key, plan, options, &recorder).await?.found)
+        let plan = ReadPlan {
+            settling: lease.map_or(SettlePolicy::Allowed, |_| SettlePolicy::Never),
+            ..ReadPlan::of(Projection::Version)
+        };
+        let recorder = Recorder::off(&self.context);
+        match self.reads.read(key, plan, options, &recorder).await {
+            Err(error) if error == UNSETTLED && lease.is_some() => {
+                let settled = (self.updates).repeat_update(key, Update::KEEP, options, lease);
+                Ok(Box::pin(settled).await?.found)
+            }
+            result => Ok(result?.found),
+        }
     }
 
     /// Reads whether a key has a value, and its newest version. The read does not count as a request in metrics.

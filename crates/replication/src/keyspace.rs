@@ -35,7 +35,7 @@ pub use self::{
 use crate::{
     clock::Monotonic,
     context::NodeContext,
-    coordinator::Coordinator,
+    coordinator::{Coordinator, transaction::HeldLeases},
     key::{DATABASES, Database, Slot},
     slot_set::SlotSet,
 };
@@ -49,6 +49,8 @@ pub struct Keyspace {
     within: Option<Arc<SlotSet>>,
     /// Whether scans return each key that an owner lists, even if it has no value.
     is_for_deletion: bool,
+    /// Set for the scans and counts of a transaction that holds leases.
+    leases: Option<Arc<HeldLeases>>,
     large_counts: Arc<count::LargeCounts>,
 }
 
@@ -98,6 +100,7 @@ impl Keyspace {
             coordinator,
             within: None,
             is_for_deletion: false,
+            leases: None,
             large_counts: Arc::default(),
         }
     }
@@ -117,6 +120,15 @@ impl Keyspace {
     pub fn for_deletion(&self) -> Self {
         Self {
             is_for_deletion: true,
+            ..self.clone()
+        }
+    }
+
+    /// A copy for the scans and counts of a transaction.
+    #[must_use]
+    pub fn holding(&self, leases: Option<HeldLeases>) -> Self {
+        Self {
+            leases: leases.map(Arc::new),
             ..self.clone()
         }
     }

@@ -171,34 +171,57 @@ fn the_database_lease_of_a_crashed_node_expires() {
     assert!((150..400).contains(&taken.as_millis()), "{taken:?}");
 }
 
-#[test]
-fn the_miss_of_a_scan_behind_a_broken_link_is_final() {
+fn set_link(cluster: &RedisCluster, cut: bool) {
+    let path = Path {
+        cut,
+        ..path(ROUND_TRIP)
+    };
+    for (from, to) in [(0, 2), (2, 0)] {
+        (cluster.world).network(|it| it.set(HostId(from), HostId(to), path));
+    }
+}
+
+/// Cuts the link between nodes 0 and 2, and writes pages. Node 0 misses them, and node 1 evicts most of them.
+fn pages_behind_a_broken_link() -> (RedisCluster, Vec<String>) {
     let cluster = RedisCluster::with(3, ROUND_TRIP, |index, config| {
         if index == 1 {
             config.server.cache.capacity = 20;
         }
     });
-    let connect = |cut| {
-        let path = Path {
-            cut,
-            ..path(ROUND_TRIP)
-        };
-        for (from, to) in [(0, 2), (2, 0)] {
-            (cluster.world).network(|it| it.set(HostId(from), HostId(to), path));
-        }
-    };
-    connect(true);
+    set_link(&cluster, true);
     run_for(&cluster.world, Duration::from_secs(15));
-    // Node 0 misses the pages, and node 1 evicts most of them.
     let pages = Vec::from_iter((0..60).map(|it| format!("page{it}")));
     let sets = Vec::from_iter(pages.iter().map(|it| format!("SET {it} old"))).join("; ");
     assert_eq!(cluster.execute(2, &sets).0, "+OK");
-    let listed = cluster.execute(0, "KEYS page*").0;
+    (cluster, pages)
+}
+
+/// Checks that the keys that a scan has not listed stay absent after the link has healed.
+fn assert_final_misses(cluster: &RedisCluster, pages: &[String], listed: &str) {
     let is_missed = |page: &&String| !listed.lines().any(|it| it == *page);
     let missed = Vec::from_iter(pages.iter().filter(is_missed).cloned());
     assert!((20..60).contains(&missed.len()), "{listed}");
-    connect(false);
+    set_link(cluster, false);
     run_for(&cluster.world, Duration::from_secs(30));
     let found = cluster.execute(2, &format!("EXISTS {}", missed.join(" ")));
     assert_eq!(found.0, ":0");
+}
+
+#[test]
+fn the_miss_of_a_scan_behind_a_broken_link_is_final() {
+    let (cluster, pages) = pages_behind_a_broken_link();
+    assert_final_misses(&cluster, &pages, &cluster.execute(0, "KEYS page*").0);
+}
+
+#[test]
+fn a_scan_settles_the_keys_that_its_own_transaction_has_leased() {
+    for form in [
+        "EVAL return(redis.call('KEYS','page*')) 60 PAGES",
+        "MULTI; SET other 1; EXISTS PAGES; KEYS page*; EXEC",
+    ] {
+        let (cluster, pages) = pages_behind_a_broken_link();
+        let (listed, taken) = cluster.execute(0, &form.replace("PAGES", &pages.join(" ")));
+        assert!(taken < Duration::from_secs(1), "{form}: {taken:?}");
+        assert_final_misses(&cluster, &pages, &listed);
+    }
 }

@@ -36,6 +36,7 @@ impl Requests {
     /// node's ranges if it has any.
     pub(in crate::resp) async fn ask_for_client(
         &self,
+        keyspace: &Keyspace,
         database: Database,
         question: Question,
     ) -> Reply {
@@ -44,30 +45,25 @@ impl Requests {
             Question::Scan(_) | Question::Keys(_) | Question::Count
         ) && self.route.has_ranges.load(Relaxed);
         let routes = is_for_each_primary.then(|| self.route.port.discovery.refresh_routes());
-        let keyspace = &self.route.guard.keyspace;
         match routes.flatten() {
             Some(routes) => {
-                self.ask_in(&keyspace.within(routes.served_slots()), database, question)
+                self.ask_cluster(&keyspace.within(routes.served_slots()), database, question)
                     .await
             }
-            None => self.ask_in(keyspace, database, question).await,
+            None => self.ask_cluster(keyspace, database, question).await,
         }
     }
 
-    /// Executes a command on all slots.
+    /// Executes a command on all slots of `keyspace`.
     pub(in crate::resp) async fn ask_cluster(
         &self,
+        keyspace: &Keyspace,
         database: Database,
         question: Question,
     ) -> Reply {
-        self.ask_in(&self.route.guard.keyspace, database, question)
-            .await
-    }
-
-    async fn ask_in(&self, keyspace: &Keyspace, database: Database, question: Question) -> Reply {
         let answer = match question {
             Question::Scan(options) => self.scan(keyspace, database, options).await,
-            Question::RandomKey => self.random_key(database).await,
+            Question::RandomKey => self.random_key(keyspace, database).await,
             Question::Keys(pattern) => self.keys(keyspace, database, &pattern).await,
             Question::Count => {
                 let count = self.ask_keyspace(Op::Scan, async |deadline| {
@@ -155,16 +151,10 @@ impl Requests {
     }
 
     /// Returns a random key from the first page of a scan of the database.
-    async fn random_key(&self, database: Database) -> Result<Reply, ApiError> {
+    async fn random_key(&self, keyspace: &Keyspace, database: Database) -> Result<Reply, ApiError> {
         let seed = self.route.guard.clock.now().monotonic.subsec_nanos();
         let page = self
-            .page(
-                &self.route.guard.keyspace,
-                database,
-                Bytes::new(),
-                0,
-                usize::MAX,
-            )
+            .page(keyspace, database, Bytes::new(), 0, usize::MAX)
             .await?;
         let count = page.keys.len().max(1);
         let place = seed as usize % count;

@@ -219,9 +219,11 @@ impl Step {
                 requests.read(key, KeyFunction::single(call, caller)).await
             }
             Self::Each(database, keys, caller) => requests.ask_many(database, keys, caller).await,
-            Self::Ask(database, question) => requests
-                .route
-                .counted(requests.ask_for_client(database, question).await),
+            Self::Ask(database, question) => {
+                let keyspace = &requests.route.guard.keyspace;
+                let reply = requests.ask_for_client(keyspace, database, question).await;
+                requests.route.counted(reply)
+            }
             Self::Watch(watched) => requests.watch(&watched).await,
             Self::Transaction(transaction) => requests.transact(*transaction).await,
             Self::Script(script, caller) => requests.run_script(script, caller, true).await,

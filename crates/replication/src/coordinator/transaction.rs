@@ -6,7 +6,7 @@
 //! - `read`: reads and leases keys. `own_copies`: reads this node's copies instead, and confirms them later.
 //! - `commit`: locks the keys, stores intents, checks the other keys, and decides. `proposal`: combines the first steps.
 //! - `changed`: a key that the transaction changes. `resolve`: replaces the intents by their values.
-//! - `key_rounds`: the rounds on one key.
+//! - `key_rounds`: the rounds on one key. `held_leases`: the leases that the scans of a transaction need.
 //! - `decisions`: the records that hold the outcomes. `intents`: resolves the intents of a failed coordinator.
 //! - `single_owner`: reads and commits without rounds if only this node owns the keys.
 //! - `sequencer`: forwards transactions on contended keys to one node.
@@ -14,6 +14,7 @@
 mod changed;
 mod commit;
 mod decisions;
+mod held_leases;
 mod intents;
 mod key_rounds;
 mod own_copies;
@@ -57,7 +58,7 @@ use crate::{
     workers::yield_to_ready_tasks,
 };
 
-pub use self::own_copies::OwnCopies;
+pub use self::{held_leases::HeldLeases, own_copies::OwnCopies};
 
 /// Limits for the keys that a transaction works on concurrently: their number, and the bytes that it sends for them.
 const WAVE_KEYS_MAX: usize = 256;

@@ -4,7 +4,7 @@
 //! digests of a quorum match, the coordinator uses that count. Otherwise the slot is *disputed*, and the coordinator scans it.
 //!
 //! In a cache that evicts, most slots are disputed. A node therefore runs one large count at a time. The requests that
-//! arrive during a large count share the result of the next one.
+//! arrive during a large count share the result of the next one. A transaction that holds leases counts by itself.
 
 use std::{
     collections::BTreeMap,
@@ -79,7 +79,8 @@ impl Keyspace {
         let timeout = deadline.saturating_sub(self.context.clock.monotonic());
         let earlier = self.large_counts.begun.load(SeqCst);
         let mut partial = self.compare_counts(database, timeout).await?;
-        if !partial.is_large {
+        // The running large count may be waiting for a key that the caller has leased.
+        if !partial.is_large || self.leases.is_some() {
             return self.complete_count(partial, database, timeout).await;
         }
         let mut results = self.large_counts.results.lock().await;

@@ -243,7 +243,8 @@ impl Keyspace {
                     return Ok(true);
                 }
                 let key = Key::new(named.key.clone());
-                self.coordinator.exists(&key, deadline).await
+                let lease = self.leases.as_ref().and_then(|it| it.of(&key));
+                self.coordinator.exists(&key, lease, deadline).await
             });
             for (named, exists) in chunk.iter().zip(join_all(lookups).await) {
                 match exists {

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use super::load_time::LoadTime;
 use crate::{
     key::{Database, Key},
+    keyspace::Keyspace,
     resp::{
         commands::command::{ChannelCommand, Question},
         execute::{
@@ -119,6 +120,7 @@ impl Answers {
     pub(in crate::resp) async fn load(
         &mut self,
         requests: &Requests,
+        keyspace: &Keyspace,
         workspace: &mut Workspace,
         time: &mut LoadTime,
     ) -> Result<(), Fault> {
@@ -130,7 +132,7 @@ impl Answers {
             }
             time.check()?;
             if count_of(&question).is_none() {
-                self.load_pages(asked, question, requests, workspace, time)
+                self.load_pages(asked, question, requests, keyspace, workspace, time)
                     .await;
                 continue;
             }
@@ -169,6 +171,7 @@ impl Answers {
         mut asked: Asked,
         mut question: Question,
         requests: &Requests,
+        keyspace: &Keyspace,
         workspace: &mut Workspace,
         time: &mut LoadTime,
     ) {
@@ -182,7 +185,7 @@ impl Answers {
         }
         for _ in 0..if is_loop { self.pages } else { 1 } {
             let renewed = requests.with_new_deadline();
-            let reply = renewed.ask_cluster(asked.0, question.clone());
+            let reply = renewed.ask_cluster(keyspace, asked.0, question.clone());
             let (reply, taken) = self.timed(requests, reply).await;
             let next = next_cursor(&reply);
             self.insert(&asked, reply, workspace);

@@ -234,10 +234,9 @@ impl<'a> GroupAttempt<'a> {
             restarts += u32::from(state.workspace.has_missing());
             self.load(&mut state, false).await?;
             if state.answers.has_missing() {
+                let (keyspace, workspace) = (self.keyspace(), &mut state.workspace);
                 let loaded =
-                    state
-                        .answers
-                        .load(self.requests, &mut state.workspace, &mut load_time);
+                    (state.answers).load(self.requests, &keyspace, workspace, &mut load_time);
                 Box::pin(self.unless_killed(loaded))
                     .await?
                     .map_err(Unfinished::Fault)?;

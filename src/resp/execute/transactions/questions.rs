@@ -106,7 +106,8 @@ impl Requests {
                 messages.push(message);
             } else {
                 let renewed = self.with_new_deadline();
-                replies[place] = Box::pin(renewed.ask_for_client(database, question)).await;
+                let reply = renewed.ask_for_client(&self.route.guard.keyspace, database, question);
+                replies[place] = Box::pin(reply).await;
             }
         }
         let counts = pubsub::execute_all(&self.route.guard, self.trace.as_deref(), messages).await;

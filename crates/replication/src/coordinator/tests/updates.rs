@@ -353,7 +353,7 @@ async fn a_repeated_update_completes_on_an_outdated_owner_while_a_peer_is_silent
         ..Update::KEEP
     };
     let (key, updates) = (key(), &world.coordinator.updates);
-    let repeated = updates.repeat_update(&key, update, world.options(5_000));
+    let repeated = updates.repeat_update(&key, update, world.options(5_000), None);
     assert!(world.run(repeated).await.unwrap().found);
     assert_eq!(world.value().await, "new");
 }

@@ -250,7 +250,12 @@ impl TransactionCoordinator {
             ..store_decision(Condition::Always, id, false)
         };
         self.updates
-            .repeat_update(&key, update, RequestOptions::quorum(now, now + timeout))
+            .repeat_update(
+                &key,
+                update,
+                RequestOptions::quorum(now, now + timeout),
+                None,
+            )
             .await?;
         self.context.metrics.decision_records_created.inc();
         Ok((location, IdleRecord { id, root }))

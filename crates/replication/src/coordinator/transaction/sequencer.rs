@@ -208,7 +208,7 @@ impl TransactionCoordinator {
         let options = RequestOptions::quorum(self.context.clock.monotonic(), deadline);
         let outcome = self
             .updates
-            .repeat_update(&id.decision_key(), update, options)
+            .repeat_update(&id.decision_key(), update, options, None)
             .await?;
         let value = Value::of_flat(outcome.reply.unwrap_or_default(), Form::Bytes);
         Ok(ReplyRecord::decode(&value))

@@ -41,6 +41,7 @@ impl UpdateCoordinator {
         key: &Key,
         update: Update,
         options: RequestOptions,
+        lease: Option<&Lease>,
     ) -> Result<UpdateOutcome, UpdateError> {
         let mut is_proposed = false;
         loop {
@@ -50,7 +51,7 @@ impl UpdateCoordinator {
                 ..UpdateRequest::default()
             };
             match self
-                .execute_directly(key, request, options, None, None)
+                .execute_directly(key, request, options, lease, None)
                 .await
             {
                 Err(

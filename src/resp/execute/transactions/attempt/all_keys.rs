@@ -11,7 +11,7 @@ use super::{GroupAttempt, Unfinished};
 use crate::{
     coordinator::transaction::{Dependency, Need, Setback, TransactionKey},
     key::{Database, Key},
-    keyspace::LeasedDatabases,
+    keyspace::{Keyspace, LeasedDatabases},
     resp::{
         commands::{command::Question, entry::Life, scanning::ScanOptions},
         execute::{
@@ -67,18 +67,24 @@ impl GroupAttempt<'_> {
             self.plan.keys = keys.map(|key| (key, Need::Presence)).collect();
             self.load(state, true).await?;
         }
+        let mut keyspace = None;
         for (place, database, question) in transaction.questions() {
+            if matches!(question, Question::Flush | Question::FlushAll)
+                || transaction.flushes_before(place, database)
+            {
+                continue;
+            }
+            let keyspace = &*keyspace.get_or_insert_with(|| self.keyspace());
             let requests = self.requests.with_new_deadline();
             let reply = match question {
-                Question::Flush | Question::FlushAll => continue,
-                _ if transaction.flushes_before(place, database) => continue,
                 // The transaction may have deleted some keys of the page.
                 Question::RandomKey => {
                     let page = Question::Scan(ScanOptions::FIRST);
-                    self.renewing(requests.ask_cluster(database, page)).await
+                    self.renewing(requests.ask_cluster(keyspace, database, page))
+                        .await
                 }
                 _ => {
-                    self.renewing(requests.ask_for_client(database, question.clone()))
+                    self.renewing(requests.ask_for_client(keyspace, database, question.clone()))
                         .await
                 }
             };
@@ -90,6 +96,11 @@ impl GroupAttempt<'_> {
             }
         }
         Ok(leased.map(Box::new))
+    }
+
+    /// The keyspace for the questions of this attempt, with its present leases.
+    pub(super) fn keyspace(&self) -> Keyspace {
+        (self.requests.route.guard.keyspace).holding(self.transaction.held_leases())
     }
 
     async fn lease_databases(&self) -> Result<Option<LeasedDatabases>, Setback> {
@@ -131,11 +142,12 @@ impl GroupAttempt<'_> {
     async fn scan(&self, database: Database, workspace: &mut Workspace) -> Result<(), Unfinished> {
         let max = self.requests.route.port.key_budget.keys_max();
         let markers = self.group.first().flushed_databases().count();
+        let keyspace = &self.requests.route.guard.keyspace;
         let mut options = ScanOptions::FIRST;
         options.is_for_deletion = true;
         loop {
             let (requests, question) = (self.requests.with_new_deadline(), options.clone());
-            let page = (requests.ask_cluster(database, Question::Scan(question))).await;
+            let page = (requests.ask_cluster(keyspace, database, Question::Scan(question))).await;
             let parts = match &page {
                 Reply::Array(parts) => &parts[..],
                 Reply::Error(text) => {
