@@ -21,7 +21,7 @@ pub(crate) async fn report_stable_changes(
         let deadline = clock.monotonic() + READ_TIMEOUT;
         let keys = Vec::from_iter(changes.iter().map(|(key, _)| Key::new(key.clone())));
         // After a failed read, an invalidation is still better than none.
-        let _reads = join_all(keys.iter().map(|it| coordinator.exists(it, None, deadline))).await;
+        let _reads = join_all(keys.iter().map(|it| coordinator.exists(it, deadline))).await;
         for (key, revision) in changes {
             notifications.report_stable(&key, revision);
         }

@@ -5,7 +5,7 @@
 //!   `runs`: executes consecutive writes so that they become visible in their order.
 //! - `requests`, `multi_key`, `cluster`, `node_commands`: commands on one key, on several keys, on the cluster, and about
 //!   the node.
-//! - `backup`: the steps of a backup.
+//! - `backup`: the steps of a backup. `sample`: the keys from which RANDOMKEY picks.
 //! - `errors`: the error replies to failed requests.
 //! - `single_owner`: commands on keys that only this node owns.
 //! - `remote`: decodes commands that another node forwards.
@@ -34,6 +34,7 @@ pub(in crate::resp) mod reply_order;
 mod reply_room;
 pub(super) mod requests;
 pub(super) mod runs;
+mod sample;
 pub(super) mod scripts;
 pub(super) mod single_owner;
 pub(super) mod step;

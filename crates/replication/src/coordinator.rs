@@ -58,7 +58,7 @@ use crate::{
     coordinator::{
         context::{CoordinatorContext, RequestAttempt, recorder::Recorder},
         read::{ReadCoordinator, ReadPlan, SettlePolicy, Settler, UNSETTLED},
-        request::{Execution, PROMPT_RECORD},
+        request::Execution,
         single_owner::FastPath,
         transaction::TransactionCoordinator,
         update::{TransactionRecovery, UpdateCoordinator, rounds::RoundsOutcome},
@@ -69,7 +69,7 @@ use crate::{
     store::Record,
     telemetry::Op,
     transport::Completions as _,
-    update::{Change, Condition, Function, Update, UpdateError},
+    update::{Change, Condition, Function, UpdateError},
 };
 
 pub use shard_cache_core::quorum;
@@ -81,6 +81,7 @@ pub use explanation::Explanation;
 pub use hot_keys::HotKey;
 pub use permits::PermitCoordinator;
 pub use read::batch::BatchedRead;
+pub(crate) use request::PROMPT_RECORD;
 pub use request::{
     Command, CommandResult, Consistency, Degrade, Detail, Hit, Outcome, Request, RequestError,
     RequestOptions, Ttl, Unavailable, UpdateReply,
@@ -170,32 +171,37 @@ impl Coordinator {
         }
     }
 
-    /// Returns whether a key has a value. Scans use this method. Its reads count neither as accesses nor as requests.
-    /// `lease` is set if the transaction that scans holds the key.
+    /// Returns whether a key has a value. The read counts neither as an access nor as a request.
     ///
     /// # Errors
     /// [`RequestError`]
-    pub async fn exists(
+    pub async fn exists(&self, key: &Key, deadline: Monotonic) -> Result<bool, RequestError> {
+        let read = self.read_for_scan(key, Projection::Version, None, deadline);
+        Ok(read.await?.found)
+    }
+
+    /// Reads a key without counting an access or a request. `lease` is set if the transaction that scans holds the key.
+    pub(crate) async fn read_for_scan(
         &self,
         key: &Key,
+        projection: Projection,
         lease: Option<&Lease>,
         deadline: Monotonic,
-    ) -> Result<bool, RequestError> {
+    ) -> Result<CommandResult, RequestError> {
         let options = RequestOptions {
             detail: Detail::WithoutAccess,
             ..RequestOptions::quorum(self.context.clock.monotonic(), deadline)
         };
         let plan = ReadPlan {
             settling: lease.map_or(SettlePolicy::Allowed, |_| SettlePolicy::Never),
-            ..ReadPlan::of(Projection::Version)
+            ..ReadPlan::of(projection)
         };
         let recorder = Recorder::off(&self.context);
-        match self.reads.read(key, plan, options, &recorder).await {
-            Err(error) if error == UNSETTLED && lease.is_some() => {
-                let settled = (self.updates).repeat_update(key, Update::KEEP, options, lease);
-                Ok(Box::pin(settled).await?.found)
+        match (self.reads.read(key, plan, options, &recorder).await, lease) {
+            (Err(error), Some(lease)) if error == UNSETTLED => {
+                Box::pin(self.updates.read_settled(key, options, lease)).await
             }
-            result => Ok(result?.found),
+            (result, _) => result,
         }
     }
 

@@ -1,4 +1,4 @@
-//! Flushes in transactions and scans, beside other clients and faults.
+//! Flushes, scans and counts in transactions, beside other clients and faults.
 
 use std::time::Duration;
 
@@ -171,46 +171,51 @@ fn the_database_lease_of_a_crashed_node_expires() {
     assert!((150..400).contains(&taken.as_millis()), "{taken:?}");
 }
 
-fn set_link(cluster: &RedisCluster, cut: bool) {
-    let path = Path {
-        cut,
-        ..path(ROUND_TRIP)
-    };
-    for (from, to) in [(0, 2), (2, 0)] {
-        (cluster.world).network(|it| it.set(HostId(from), HostId(to), path));
-    }
-}
-
-/// Cuts the link between nodes 0 and 2, and writes pages. Node 0 misses them, and node 1 evicts most of them.
-fn pages_behind_a_broken_link() -> (RedisCluster, Vec<String>) {
+#[test]
+fn the_miss_of_a_scan_behind_a_broken_link_is_final() {
     let cluster = RedisCluster::with(3, ROUND_TRIP, |index, config| {
         if index == 1 {
             config.server.cache.capacity = 20;
         }
     });
-    set_link(&cluster, true);
+    let connect = |cut| {
+        let path = Path {
+            cut,
+            ..path(ROUND_TRIP)
+        };
+        for (from, to) in [(0, 2), (2, 0)] {
+            (cluster.world).network(|it| it.set(HostId(from), HostId(to), path));
+        }
+    };
+    connect(true);
     run_for(&cluster.world, Duration::from_secs(15));
+    // Node 0 misses the pages, and node 1 evicts most of them.
     let pages = Vec::from_iter((0..60).map(|it| format!("page{it}")));
     let sets = Vec::from_iter(pages.iter().map(|it| format!("SET {it} old"))).join("; ");
     assert_eq!(cluster.execute(2, &sets).0, "+OK");
-    (cluster, pages)
-}
-
-/// Checks that the keys that a scan has not listed stay absent after the link has healed.
-fn assert_final_misses(cluster: &RedisCluster, pages: &[String], listed: &str) {
+    let listed = cluster.execute(0, "KEYS page*").0;
     let is_missed = |page: &&String| !listed.lines().any(|it| it == *page);
     let missed = Vec::from_iter(pages.iter().filter(is_missed).cloned());
     assert!((20..60).contains(&missed.len()), "{listed}");
-    set_link(cluster, false);
+    connect(false);
     run_for(&cluster.world, Duration::from_secs(30));
     let found = cluster.execute(2, &format!("EXISTS {}", missed.join(" ")));
     assert_eq!(found.0, ":0");
 }
 
-#[test]
-fn the_miss_of_a_scan_behind_a_broken_link_is_final() {
-    let (cluster, pages) = pages_behind_a_broken_link();
-    assert_final_misses(&cluster, &pages, &cluster.execute(0, "KEYS page*").0);
+/// Node 1 has evicted most pages, and node 2 has crashed. A scan must settle each page that only node 0 lists.
+fn pages_that_need_settling() -> (RedisCluster, Vec<String>) {
+    let cluster = RedisCluster::with(3, ROUND_TRIP, |index, config| {
+        if index == 1 {
+            config.server.cache.capacity = 20;
+        }
+    });
+    let pages = Vec::from_iter((0..60).map(|it| format!("page{it}")));
+    let sets = Vec::from_iter(pages.iter().map(|it| format!("SET {it} old"))).join("; ");
+    assert_eq!(cluster.execute(2, &sets).0, "+OK");
+    cluster.world.crash(HostId(2), HostState::Ended);
+    run_for(&cluster.world, Duration::from_secs(1));
+    (cluster, pages)
 }
 
 #[test]
@@ -219,9 +224,54 @@ fn a_scan_settles_the_keys_that_its_own_transaction_has_leased() {
         "EVAL return(redis.call('KEYS','page*')) 60 PAGES",
         "MULTI; SET other 1; EXISTS PAGES; KEYS page*; EXEC",
     ] {
-        let (cluster, pages) = pages_behind_a_broken_link();
-        let (listed, taken) = cluster.execute(0, &form.replace("PAGES", &pages.join(" ")));
+        let (cluster, pages) = pages_that_need_settling();
+        let (reply, taken) = cluster.execute(0, &form.replace("PAGES", &pages.join(" ")));
+        assert!(reply.starts_with('*') && !reply.contains("\n-"), "{reply}");
         assert!(taken < Duration::from_secs(1), "{form}: {taken:?}");
-        assert_final_misses(&cluster, &pages, &listed);
     }
+}
+
+#[test]
+fn transactions_that_scan_each_others_keys_do_not_wait_for_each_other() {
+    let (cluster, pages) = pages_that_need_settling();
+    let replies = [(0, "page2", "page3"), (1, "page3", "page2")].map(|(node, own, other)| {
+        let keys = Vec::from_iter(pages.iter().filter(|it| it.starts_with(own)).cloned()).join(" ");
+        let commands = format!("MULTI; SET own{own} 1; EXISTS {keys}; KEYS {other}*; EXEC");
+        cluster.spawn(node, |mut client| async move {
+            execute(&mut client, &commands).await
+        })
+    });
+    run_for(&cluster.world, Duration::from_secs(2));
+    for reply in replies.map(|it| it.try_recv().unwrap()) {
+        assert!(reply.starts_with("*3") && !reply.contains("\n-"), "{reply}");
+    }
+}
+
+#[test]
+fn scripts_that_decide_by_all_keys_run_one_after_the_other() {
+    for size in [1, 3, 5] {
+        let cluster = RedisCluster::new(size, ROUND_TRIP);
+        for count in ["#redis.call('KEYS','seat*')", "redis.call('DBSIZE')"] {
+            assert_eq!(cluster.execute(0, "FLUSHDB").0, "+OK");
+            let script = format!("if({count}<2)then\tredis.call('SET',KEYS[1],1)end");
+            let replies = Vec::from_iter((0..6).map(|client| {
+                let command = format!("EVAL {script} 1 seat{client}");
+                cluster.spawn(client % size, |mut it| async move {
+                    execute(&mut it, &command).await
+                })
+            }));
+            run_for(&cluster.world, Duration::from_secs(2));
+            assert!(replies.iter().all(|it| it.try_recv().unwrap() == "$-1"));
+            assert_eq!(cluster.execute(0, "DBSIZE").0, ":2", "{count} on {size}");
+        }
+    }
+}
+
+#[test]
+fn a_scan_by_type_counts_no_hits() {
+    let cluster = RedisCluster::new(3, ROUND_TRIP);
+    let (reply, _) = cluster.execute(0, "SET string 1; HSET hash a 1; SCAN 0 TYPE hash");
+    assert!(reply.ends_with("*1\r\n$4\r\nhash"), "{reply}");
+    let (stats, _) = cluster.execute(0, "INFO stats");
+    assert!(stats.lines().any(|it| it == "keyspace_hits:0"), "{stats}");
 }

@@ -10,6 +10,7 @@ mod local_reads;
 mod outcomes;
 mod own_copies;
 mod queues;
+mod random_keys;
 mod redis_cluster;
 mod replica_sets;
 mod restarts;

@@ -3,12 +3,13 @@
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use bytes::Bytes;
-use futures_util::future::join_all;
+use futures_util::future::try_join_all;
+use xxhash_rust::xxh3::xxh3_64;
 
-use super::{copies, errors::refused, requests::Requests};
+use super::{copies, errors::refused, requests::Requests, sample::Sample};
 use crate::{
     clock::Monotonic,
-    coordinator::{Command, CommandResult},
+    coordinator::CommandResult,
     frontend::ApiError,
     key::{Database, Key},
     keyspace::{Keyspace, ScanPage, ScanRequest, Scope},
@@ -63,7 +64,7 @@ impl Requests {
     ) -> Reply {
         let answer = match question {
             Question::Scan(options) => self.scan(keyspace, database, options).await,
-            Question::RandomKey => self.random_key(keyspace, database).await,
+            Question::RandomKey => return self.random_key(keyspace, database).await,
             Question::Keys(pattern) => self.keys(keyspace, database, &pattern).await,
             Question::Count => {
                 let count = self.ask_keyspace(Op::Scan, async |deadline| {
@@ -120,7 +121,7 @@ impl Requests {
         let mut keys = found.keys;
         keys.retain(|key| options.matches(key));
         if let Some(kind) = &options.kind {
-            keys = self.of_type(database, keys, kind).await?;
+            keys = self.of_type(keyspace, database, &keys, kind).await?;
         }
         Ok(page(found.next_cursor.unwrap_or_default(), keys))
     }
@@ -128,41 +129,50 @@ impl Requests {
     /// Returns the keys whose values have this type. `kind` is a type name as in the reply to TYPE.
     async fn of_type(
         &self,
+        keyspace: &Keyspace,
         database: Database,
-        mut keys: Vec<Bytes>,
+        names: &[Bytes],
         kind: &Bytes,
     ) -> Result<Vec<Bytes>, ApiError> {
-        let mut found = Vec::new();
-        while !keys.is_empty() {
-            let some: Vec<Bytes> = keys.drain(..keys.len().min(READS_MAX)).collect();
-            let reads = some.iter().map(|name| {
+        let select = |name: &Bytes, deadline| {
+            let name = name.clone();
+            async move {
                 let key = Key::new(database.stored(name.clone()));
-                self.ask(key, Command::Get)
-            });
-            let reads = join_all(reads).await;
-            for (name, read) in some.into_iter().zip(reads) {
-                let value = read?.hit.map(|hit| hit.value);
-                if kind.eq_ignore_ascii_case(type_name(value.as_ref()).as_bytes()) {
-                    found.push(name);
-                }
+                let value = keyspace.peek(&key, deadline).await?;
+                let has_kind = kind.eq_ignore_ascii_case(type_name(value.as_ref()).as_bytes());
+                Ok(has_kind.then_some(name))
             }
+        };
+        let mut found = Vec::new();
+        for some in names.chunks(READS_MAX) {
+            let selected = self.ask_keyspace(Op::Scan, async |deadline| {
+                let read = |deadline| try_join_all(some.iter().map(|it| select(it, deadline)));
+                self.route.guard.repeat_on_keyspace(deadline, read).await
+            });
+            found.extend(selected.await?.into_iter().flatten());
         }
         Ok(found)
     }
 
-    /// Returns a random key from the first page of a scan of the database.
-    async fn random_key(&self, keyspace: &Keyspace, database: Database) -> Result<Reply, ApiError> {
-        let seed = self.route.guard.clock.now().monotonic.subsec_nanos();
-        let page = self
-            .page(keyspace, database, Bytes::new(), 0, usize::MAX)
-            .await?;
-        let count = page.keys.len().max(1);
-        let place = seed as usize % count;
-        Ok(page
-            .keys
-            .get(place)
-            .cloned()
-            .map_or(Reply::Null, Reply::Bytes))
+    async fn random_key(&self, keyspace: &Keyspace, database: Database) -> Reply {
+        let mut sample = Sample::new(database);
+        let seed = self.route.port.next_seeds();
+        loop {
+            if let Some(reply) = sample.pick(seed, |_| true) {
+                return reply;
+            }
+            self.extend_sample(keyspace, &mut sample).await;
+        }
+    }
+
+    /// Adds the next page to a sample. Returns the size of its keys in bytes.
+    pub(super) async fn extend_sample(&self, keyspace: &Keyspace, sample: &mut Sample) -> usize {
+        let start = || keyspace.random_cursor(xxh3_64(&self.route.port.next_seeds().to_le_bytes()));
+        let Some((cursor, count)) = sample.next_page(start) else {
+            return 0;
+        };
+        let page = self.page(keyspace, sample.database(), Bytes::new(), cursor, count);
+        sample.add(page.await.map_err(|refusal| refused(&refusal)))
     }
 
     async fn keys(

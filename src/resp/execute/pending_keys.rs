@@ -5,7 +5,7 @@ use std::collections::HashSet;
 
 use bytes::Bytes;
 
-use super::workspace::Workspace;
+use super::{sample::random_index, workspace::Workspace};
 use crate::{
     key::{Database, Key},
     resp::{
@@ -14,14 +14,20 @@ use crate::{
     },
 };
 
-/// Applies the script's changes to `answer`, the owners' reply to `question`. For RANDOMKEY, `answer` is a page of
-/// SCAN, and `seed` selects one of its keys.
+pub(super) const fn is_on_all_keys(question: &Question) -> bool {
+    question.is_flush()
+        || matches!(
+            question,
+            Question::Scan(_) | Question::Keys(_) | Question::RandomKey | Question::Count
+        )
+}
+
+/// Applies the script's changes to `answer`, the owners' reply to `question`.
 pub(in crate::resp) fn adapt(
     question: &Question,
     answer: Reply,
     workspace: &Workspace,
     database: Database,
-    seed: u64,
 ) -> Reply {
     match (question, answer) {
         (Question::Count, Reply::Integer(count)) => {
@@ -46,16 +52,16 @@ pub(in crate::resp) fn adapt(
             );
             Reply::Array(vec![cursor, Reply::Array(names)])
         }
-        // A page of SCAN.
-        (Question::RandomKey, Reply::Array(page)) => {
-            let mut names = adapt_names(parts(page).1, workspace, database, |_, _| true, true);
-            match usize::try_from(seed % names.len().max(1) as u64) {
-                Ok(place) if place < names.len() => names.swap_remove(place),
-                _ => Reply::Null,
-            }
-        }
         (_, answer) => answer,
     }
+}
+
+/// The reply to RANDOMKEY in a database that has no keys but those of the pending changes.
+pub(in crate::resp) fn random_key(workspace: &Workspace, database: Database, seed: u64) -> Reply {
+    let changed = workspace.changed_keys(database);
+    let names = Vec::from_iter(changed.filter(|it| it.entry.exists()).map(|it| it.name));
+    let name = names.get(random_index(seed, names.len()));
+    name.cloned().map_or(Reply::Null, Reply::Bytes)
 }
 
 /// The cursor and the names of a page of SCAN.

@@ -152,7 +152,7 @@ impl ScriptStep {
             writes: ScriptWrites::new(lua::allows_oom(&script.text)),
             work: state.work.of_next_script(),
             state,
-            questions: 0,
+            random_keys: 0,
             lacks_answers: false,
             kill_state,
             seed: self.seed,

@@ -10,7 +10,8 @@
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
 //!   `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
-//! - `questions`: commands on the whole cluster. `budget`: limits the number of keys.
+//! - `questions`: commands on the whole cluster. `markers`: orders the transactions that have them.
+//! - `budget`: limits the number of keys.
 //! - `rewrites`: repeats a transaction whose watched keys have new versions, but no changes.
 //! - `deletes`: commits a script that deletes very many keys.
 //! - `watch_checks`: reads watched keys without a value again. `own_flush`: keeps them across a flush of their connection.
@@ -23,6 +24,7 @@ mod gather;
 mod group;
 mod jobs;
 mod long_run;
+mod markers;
 mod outbox;
 mod own_flush;
 pub(super) mod path;

@@ -505,6 +505,15 @@ impl Workspace {
         Some(&self.entries[self.find(key)?]).filter(|entry| entry.is_changed())
     }
 
+    /// Whether the present run may find a value for a key that a scan has listed. A missing key has none, so that a loop which
+    /// deletes random keys ends.
+    pub(in crate::resp) fn may_exist(&self, key: &Key) -> bool {
+        self.find(key).is_none_or(|place| {
+            let state = &self.keys[place];
+            self.entries[place].exists() || state.known.is_none() && state.missing.is_none()
+        })
+    }
+
     /// The keys that have changed, in all databases.
     pub(in crate::resp) fn all_changed_keys(&self) -> impl Iterator<Item = &Key> {
         let keys = self.keys.iter().zip(&self.entries);

@@ -32,7 +32,7 @@ pub(super) const OUT_OF_MEMORY: UpdateError = UpdateError::NotApplied(NotUpdated
 /// being fetched.
 pub(super) const PROMPT_VALUE_BYTES_MAX: u32 = 64 * 1024;
 /// Asks an owner for the record, or only for its version if the value is longer than `PROMPT_VALUE_BYTES_MAX`.
-pub(super) const PROMPT_RECORD: Projection = Projection::RecordUpTo(PROMPT_VALUE_BYTES_MAX);
+pub(crate) const PROMPT_RECORD: Projection = Projection::RecordUpTo(PROMPT_VALUE_BYTES_MAX);
 
 /// How many owners must take part in a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -31,9 +31,10 @@ use super::{
 };
 use crate::{
     clock::Monotonic,
-    coordinator::{RequestError, Unavailable},
+    coordinator::{CommandResult, PROMPT_RECORD, RequestError, Unavailable},
     key::{Database, Key, Slot},
-    store::{KeyPage, KeysWanted, Store},
+    operation::Projection,
+    store::{KeyPage, KeysWanted, Store, Value},
     survey::SurveyKind,
     telemetry::Op,
 };
@@ -109,6 +110,38 @@ impl Keyspace {
             wanted.keys_max = keys_max.saturating_sub(page.keys.len()).max(1);
             slots = slots.saturating_mul(SLOTS_GROWTH);
         }
+    }
+
+    /// The cursor of a position that `seed` selects. The cursors of a scan are ascending numbers.
+    #[must_use]
+    pub fn random_cursor(&self, seed: u64) -> u64 {
+        let end = u64::from(self.context.store.slots()) * Store::cursor_of(Slot(1));
+        cursor::encode(seed.checked_rem(end).unwrap_or(seed))
+    }
+
+    /// Returns the value of a key that a scan has listed. The read is no access.
+    ///
+    /// # Errors
+    /// [`RequestError`]
+    pub async fn peek(
+        &self,
+        key: &Key,
+        deadline: Monotonic,
+    ) -> Result<Option<Value>, RequestError> {
+        let done = self.read_listed(key, PROMPT_RECORD, deadline).await?;
+        Ok(done.hit.map(|hit| hit.value))
+    }
+
+    async fn read_listed(
+        &self,
+        key: &Key,
+        projection: Projection,
+        deadline: Monotonic,
+    ) -> Result<CommandResult, RequestError> {
+        let lease = self.leases.as_ref().and_then(|it| it.of(key));
+        (self.coordinator)
+            .read_for_scan(key, projection, lease, deadline)
+            .await
     }
 
     fn position_of(&self, stored: &Bytes) -> u64 {
@@ -243,8 +276,8 @@ impl Keyspace {
                     return Ok(true);
                 }
                 let key = Key::new(named.key.clone());
-                let lease = self.leases.as_ref().and_then(|it| it.of(&key));
-                self.coordinator.exists(&key, lease, deadline).await
+                let read = self.read_listed(&key, Projection::Version, deadline);
+                read.await.map(|done| done.found)
             });
             for (named, exists) in chunk.iter().zip(join_all(lookups).await) {
                 match exists {

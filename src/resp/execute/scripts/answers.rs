@@ -4,7 +4,7 @@
 //! loop over all pages thus needs only a logarithmic number of runs, whose total cost is linear.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     iter::{from_fn, once},
     time::Duration,
 };
@@ -18,8 +18,9 @@ use crate::{
     resp::{
         commands::command::{ChannelCommand, Question},
         execute::{
-            pending_keys::listed_names,
+            pending_keys::{self, is_on_all_keys, listed_names},
             requests::Requests,
+            sample::Sample,
             transaction_limits::CONCURRENT_REQUESTS,
             workspace::{UNDECLARED_BYTES, Workspace},
         },
@@ -49,6 +50,9 @@ enum Answer {
 pub(in crate::resp) struct Answers {
     replies: BTreeMap<Asked, Answer>,
     missing: Vec<(Asked, Question)>,
+    /// The keys for RANDOMKEY, and the databases of which a run has needed more.
+    samples: BTreeMap<Database, Sample>,
+    exhausted: BTreeSet<Database>,
     /// The questions whose replies list keys that no run has been prepared for.
     listings: Vec<Asked>,
     /// Number of pages that the node has read for the last missing page.
@@ -83,8 +87,42 @@ impl Answers {
         }
     }
 
-    pub(in crate::resp) const fn has_missing(&self) -> bool {
-        !self.missing.is_empty()
+    /// The reply to RANDOMKEY, and the number of keys that were examined. Without a reply, notes the question as missing.
+    pub(in crate::resp) fn random_key(
+        &mut self,
+        database: Database,
+        workspace: &Workspace,
+        seed: u64,
+    ) -> (Option<Reply>, usize) {
+        let mut examined = 0;
+        let exists = |key: &Key| {
+            examined += 1;
+            workspace.may_exist(key)
+        };
+        match self
+            .samples
+            .get(&database)
+            .and_then(|it| it.pick(seed, exists))
+        {
+            Some(Reply::Null) => {
+                let reply = pending_keys::random_key(workspace, database, seed);
+                (Some(reply), examined + workspace.len())
+            }
+            reply => {
+                self.exhausted.extend(reply.is_none().then_some(database));
+                (reply, examined)
+            }
+        }
+    }
+
+    pub(in crate::resp) fn has_missing(&self) -> bool {
+        !self.missing.is_empty() || !self.exhausted.is_empty()
+    }
+
+    /// The databases whose keys the missing questions cover. One can appear several times.
+    pub(in crate::resp) fn missing_databases(&self) -> impl Iterator<Item = Database> {
+        let on_all_keys = self.missing.iter().filter(|it| is_on_all_keys(&it.1));
+        (on_all_keys.map(|it| it.0.0)).chain(self.exhausted.iter().copied())
     }
 
     fn insert(&mut self, asked: &Asked, reply: Reply, workspace: &mut Workspace) {
@@ -124,6 +162,10 @@ impl Answers {
         workspace: &mut Workspace,
         time: &mut LoadTime,
     ) -> Result<(), Fault> {
+        for database in std::mem::take(&mut self.exhausted) {
+            self.load_sample(database, requests, keyspace, workspace, time)
+                .await?;
+        }
         let mut missing = std::mem::take(&mut self.missing).into_iter().peekable();
         while let Some((asked, question)) = missing.next().filter(|_| !workspace.is_too_large()) {
             // The node may have read the page ahead.
@@ -141,6 +183,28 @@ impl Answers {
             let counts = counts.take(CONCURRENT_REQUESTS).collect();
             self.load_counts(counts, requests, workspace, time).await;
         }
+        Ok(())
+    }
+
+    /// Lets a sample grow by a factor, or until it ends.
+    async fn load_sample(
+        &mut self,
+        database: Database,
+        requests: &Requests,
+        keyspace: &Keyspace,
+        workspace: &mut Workspace,
+        time: &mut LoadTime,
+    ) -> Result<(), Fault> {
+        let mut sample = (self.samples.remove(&database)).unwrap_or_else(|| Sample::new(database));
+        let enough = sample.len() * PAGES_GROWTH;
+        while sample.len() <= enough && !sample.has_ended() && !workspace.is_too_large() {
+            time.check()?;
+            let page = requests.extend_sample(keyspace, &mut sample);
+            let (bytes, taken) = self.timed(requests, page).await;
+            workspace.charge(bytes);
+            time.note_sample(taken);
+        }
+        self.samples.insert(database, sample);
         Ok(())
     }
 
@@ -175,11 +239,9 @@ impl Answers {
         workspace: &mut Workspace,
         time: &mut LoadTime,
     ) {
-        let is_scan = asked.1[0].eq_ignore_ascii_case(b"scan");
-        let lists_keys = is_scan || matches!(question, Question::Keys(_));
+        let lists_keys = matches!(question, Question::Scan(_) | Question::Keys(_));
         // Only a later page shows that the script is in a loop.
-        let is_loop =
-            matches!(&question, Question::Scan(options) if is_scan && options.cursor != 0);
+        let is_loop = matches!(&question, Question::Scan(options) if options.cursor != 0);
         if is_loop {
             self.pages = self.pages.max(1).saturating_mul(PAGES_GROWTH);
         }
@@ -190,9 +252,7 @@ impl Answers {
             let next = next_cursor(&reply);
             self.insert(&asked, reply, workspace);
             self.listings.extend(lists_keys.then(|| asked.clone()));
-            let (Question::Scan(options), Some((cursor, text)), true) =
-                (&mut question, next, is_scan)
-            else {
+            let (Question::Scan(options), Some((cursor, text))) = (&mut question, next) else {
                 time.note_question(taken);
                 return;
             };

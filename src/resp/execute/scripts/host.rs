@@ -19,7 +19,6 @@ use crate::{
             command::{About, ChannelCommand, ParsedCommand, Question, SessionCommand},
             entry::{Context, Entry},
             full_store::ScriptWrites,
-            scanning::ScanOptions,
             table,
         },
         execute::{
@@ -180,9 +179,8 @@ pub(super) struct Keyspace {
     pub(super) writes: ScriptWrites,
     pub(super) state: TransactionState,
 
-    /// Number of commands such as KEYS or RANDOMKEY that this run has answered from `state.answers`. It is added to the
-    /// seed, so that successive RANDOMKEY calls can return different keys.
-    pub(super) questions: u64,
+    /// Number of RANDOMKEY calls in this run. It is added to the seed, so that they can return different keys.
+    pub(super) random_keys: u64,
     /// Whether this run has got a placeholder for a reply.
     pub(super) lacks_answers: bool,
     /// Set on a separate thread, where SCRIPT KILL interrupts the run.
@@ -233,22 +231,30 @@ impl Keyspace {
         reply
     }
 
+    fn random_key(&mut self) -> Reply {
+        self.random_keys += 1;
+        let (state, seed) = (&mut self.state, self.seed.wrapping_add(self.random_keys));
+        let (reply, examined) = (state.answers).random_key(self.database, &state.workspace, seed);
+        self.work.note_answer(examined * size_of::<Key>());
+        self.lacks_answers |= reply.is_none();
+        reply.unwrap_or(Reply::Null)
+    }
+
     fn ask(&mut self, question: Question, command: &Arguments) -> Reply {
         if let Question::Channels(ChannelCommand::Publish(channel, message)) = question {
             return self.publish(channel, message, command);
         }
+        if matches!(question, Question::RandomKey) {
+            return self.random_key();
+        }
         let asked = (self.database, command.bytes_from(0));
         if let Some(answer) = self.state.answers.get(&asked) {
-            self.questions += 1;
             self.work.note_answer(answer.encoded_bytes());
-            let seed = self.seed.wrapping_add(self.questions);
-            let seed = xxhash_rust::xxh3::xxh3_64(&seed.to_le_bytes());
             return pending_keys::adapt(
                 &question,
                 answer.clone(),
                 &self.state.workspace,
                 self.database,
-                seed,
             );
         }
         let placeholder = match question {
@@ -260,14 +266,8 @@ impl Keyspace {
                 let zero = |it: &Topic| [Reply::Bytes(it.name.clone()), Reply::Integer(0)];
                 Reply::Array(channels.iter().flat_map(zero).collect())
             }
-            Question::RandomKey => Reply::Null,
             Question::Count | Question::Copies { .. } | Question::Channels(_) => Reply::Integer(0),
             _ => return NOT_ALLOWED.into(),
-        };
-        // RANDOMKEY reads a whole page of keys, because the script may have deleted some of them.
-        let question = match question {
-            Question::RandomKey => Question::Scan(ScanOptions::FIRST),
-            question => question,
         };
         self.lacks_answers = true;
         self.state

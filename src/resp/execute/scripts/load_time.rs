@@ -16,7 +16,7 @@ use crate::{
 #[derive(Default)]
 pub(in crate::resp) struct LoadTime {
     spent: Duration,
-    /// The time for keys that have a value.
+    /// The time for keys that have a value, and for the samples of RANDOMKEY.
     for_values: Duration,
     /// For each cursor that SCAN has returned, the time of the consecutive pages that led to it.
     scans: BTreeMap<(Database, u64), Duration>,
@@ -45,6 +45,11 @@ impl LoadTime {
         self.scans.insert((database, next), total);
         self.longest_scan = self.longest_scan.max(total);
         self.spent += taken;
+    }
+
+    /// Counts a page of a sample, which covers its database at most once.
+    pub(super) fn note_sample(&mut self, taken: Duration) {
+        self.note_key(true, taken);
     }
 
     pub(in crate::resp) fn note_key(&mut self, has_value: bool, taken: Duration) {

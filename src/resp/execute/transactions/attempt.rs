@@ -11,6 +11,7 @@ use super::{
     deletes,
     group::{Group, PartResults},
     long_run,
+    markers::Markers,
     unfinished::Unfinished,
 };
 use crate::{
@@ -68,6 +69,7 @@ pub(super) struct GroupAttempt<'a> {
     transaction: transaction::DistributedTransaction<'a>,
     /// For a client with CLIENT TRACKING, a request for each key.
     tracked: Vec<TrackedRequest<'a>>,
+    markers: Markers,
     /// The node's number of kills when the attempt began.
     kills: u64,
 }
@@ -88,6 +90,7 @@ impl<'a> GroupAttempt<'a> {
                 .transactions
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
+            markers: Markers::default(),
             kills: requests.route.port.busy_scripts.kills(),
         }
     }
@@ -129,7 +132,7 @@ impl<'a> GroupAttempt<'a> {
         // A transaction with questions has a group of its own.
         let has_questions = group.first().has_questions();
         if has_questions {
-            self.request_flush_markers(&mut state.workspace);
+            self.request_markers(&mut state);
         }
         let commands: usize = group.transactions().map(|it| it.items.len()).sum();
         self.plan.is_long |= commands.max(state.workspace.len()) > SHORT_RUN_MAX;
@@ -162,8 +165,11 @@ impl<'a> GroupAttempt<'a> {
             never = renewal => match never {},
         };
         self.prevent_kills()?;
-        if has_questions {
-            self.change_flush_markers(&mut state.workspace);
+        if self.markers.len() > 0
+            && (group.first().flushed_databases().next().is_some()
+                || state.workspace.all_changed_keys().next().is_some())
+        {
+            self.markers.change(&mut state.workspace);
         }
         let events = std::mem::take(&mut state.events);
         let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
@@ -232,12 +238,15 @@ impl<'a> GroupAttempt<'a> {
             }
             state.workspace.reset();
             restarts += u32::from(state.workspace.has_missing());
+            if state.answers.has_missing() {
+                self.request_markers(&mut state);
+            }
             self.load(&mut state, false).await?;
             if state.answers.has_missing() {
                 let (keyspace, workspace) = (self.keyspace(), &mut state.workspace);
                 let loaded =
                     (state.answers).load(self.requests, &keyspace, workspace, &mut load_time);
-                Box::pin(self.unless_killed(loaded))
+                Box::pin(self.unless_killed(self.renewing(loaded)))
                     .await?
                     .map_err(Unfinished::Fault)?;
             }
@@ -301,11 +310,13 @@ impl<'a> GroupAttempt<'a> {
             self.plan.keys = workspace.known_keys();
         }
 
-        let keys = workspace.take_keys(may_write);
+        let mut keys = workspace.take_keys(may_write);
+        let markers = Vec::from_iter(self.markers.keys());
         let keys_max = self.requests.route.port.key_budget.keys_max();
         if let Some(databases) = databases {
             return Box::pin(self.commit_flush(keys, databases)).await;
-        } else if has_scripts && deletes::needs_parts(&keys, keys_max) {
+        } else if has_scripts && deletes::needs_parts(&keys, &markers, keys_max) {
+            keys.retain(|it| !markers.contains(&it.key));
             self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();
             self.transaction.rewritten = self.requests.delete_in_parts(keys).await?;

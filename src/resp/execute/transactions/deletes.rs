@@ -11,6 +11,7 @@ use crate::{
         transaction::{Dependency, Rewritten, TransactionKey},
     },
     frontend::ApiError,
+    key::Key,
     resp::execute::requests::Requests,
     telemetry::Op,
     update::{Change, Condition},
@@ -22,8 +23,9 @@ const CONCURRENT_DELETES: usize = 256;
 const REPEATS_MAX: usize = 5;
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) fn needs_parts(keys: &[TransactionKey], keys_max: usize) -> bool {
-    let mut changes = keys.iter().filter_map(|it| it.change.as_ref());
+pub(super) fn needs_parts(keys: &[TransactionKey], markers: &[Key], keys_max: usize) -> bool {
+    let keys = keys.iter().filter(|it| !markers.contains(&it.key));
+    let mut changes = keys.filter_map(|it| it.change.as_ref());
     changes.clone().count() > keys_max && changes.all(|change| change.content.is_none())
 }
 

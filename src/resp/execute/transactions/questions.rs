@@ -10,8 +10,11 @@ use crate::{
     resp::{
         commands::command::{ChannelCommand, Question},
         execute::{
-            pending_keys, requests::Requests, scripts::TransactionState,
-            transaction_limits::QUESTIONS_MAX, workspace::Workspace,
+            pending_keys::{self, is_on_all_keys},
+            requests::Requests,
+            scripts::TransactionState,
+            transaction_limits::QUESTIONS_MAX,
+            workspace::Workspace,
         },
         push::pubsub,
         wire::{
@@ -23,14 +26,6 @@ use crate::{
 
 /// A question that is executed after the commit, with its place in the transaction.
 pub(super) type Deferred = (usize, Database, Question);
-
-const fn is_on_all_keys(question: &Question) -> bool {
-    question.is_flush()
-        || matches!(
-            question,
-            Question::Scan(_) | Question::Keys(_) | Question::RandomKey | Question::Count
-        )
-}
 
 /// Whether `question`, asked in the database `selected`, deletes the keys of `database`.
 fn flushes(question: &Question, selected: Database, database: Database) -> bool {
@@ -129,10 +124,14 @@ pub(super) fn apply(
         return OK;
     }
     // After a flush, the database has only the keys that the transaction has written since.
+    let is_flushed = transaction.flushes_before(place, database);
+    let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&place.to_le_bytes(), transaction.caller.seed);
     let answer = match question {
-        _ if !transaction.flushes_before(place, database) => {
-            state.cluster_replies.get(&place).cloned()
+        Question::RandomKey if is_flushed => {
+            return pending_keys::random_key(&state.workspace, database, seed);
         }
+        Question::RandomKey => state.answers.random_key(database, &state.workspace, seed).0,
+        _ if !is_flushed => state.cluster_replies.get(&place).cloned(),
         Question::Count => {
             let changed = state.workspace.changed_keys(database);
             Some(Reply::Integer(
@@ -145,9 +144,8 @@ pub(super) fn apply(
             Reply::Array(Vec::new()),
         ])),
     };
-    let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&place.to_le_bytes(), transaction.caller.seed);
     let answer = answer.unwrap_or(Reply::Null);
-    pending_keys::adapt(question, answer, &state.workspace, database, seed)
+    pending_keys::adapt(question, answer, &state.workspace, database)
 }
 
 /// Deletes the workspace's keys in these databases.

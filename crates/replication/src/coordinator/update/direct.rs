@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{UpdateCoordinator, request::UpdateRequest, rounds::Tries};
 use crate::{
     clock::Monotonic,
-    coordinator::request::{RequestOptions, UNKNOWN},
+    coordinator::request::{CommandResult, RequestError, RequestOptions, UNKNOWN},
     key::Key,
     operation::Lease,
     telemetry::traces::SpanScope,
@@ -30,6 +30,17 @@ impl UpdateCoordinator {
         };
         self.execute_directly(key, request, options, Some(lease), trace)
             .await
+    }
+
+    /// Settles a key whose lease a transaction holds, and returns its value. Repeats that until it has an outcome.
+    pub(in crate::coordinator) async fn read_settled(
+        &self,
+        key: &Key,
+        options: RequestOptions,
+        lease: &Lease,
+    ) -> Result<CommandResult, RequestError> {
+        let outcome = self.repeat_update(key, Update::KEEP, options, Some(lease));
+        Ok(self.done(outcome.await?))
     }
 
     /// Executes an update that does no harm if it is applied twice. Repeats it until it has an outcome.

@@ -1,9 +1,6 @@
 //! The part of an attempt that concerns commands on all keys.
 //!
-//! For a flush, the attempt leases the database, scans it, and deletes the keys that it finds. Before that, it leases the database's
-//! *flush marker*, an internal key, so that transactions that flush wait for each other.
-
-use std::time::Duration;
+//! For a flush, the attempt leases the database, scans it, and deletes the keys that it finds.
 
 use futures_util::FutureExt as _;
 
@@ -13,7 +10,7 @@ use crate::{
     key::{Database, Key},
     keyspace::{Keyspace, LeasedDatabases},
     resp::{
-        commands::{command::Question, entry::Life, scanning::ScanOptions},
+        commands::{command::Question, scanning::ScanOptions},
         execute::{
             pending_keys::listed_names,
             scripts::{TransactionState, next_cursor},
@@ -21,31 +18,20 @@ use crate::{
         },
         wire::{fault::Fault, reply::Reply},
     },
-    store::Value,
     workers::yield_to_sockets,
 };
 
-/// Only the version of a flush marker matters, so its value expires.
-const MARKER_LIFE: Duration = Duration::from_secs(60);
-
-fn flush_marker(database: Database) -> Key {
-    let name = format!("flush:{}", database.number());
-    Key::new(Database::internal(name.as_bytes()))
-}
-
 impl GroupAttempt<'_> {
-    pub(super) fn request_flush_markers(&self, workspace: &mut Workspace) {
-        for database in self.group.first().flushed_databases() {
-            let place = workspace.declare(&flush_marker(database));
-            workspace.request(place, Need::Value);
-        }
-    }
-
-    /// Call this after the last run, whose commands must not see the markers.
-    pub(super) fn change_flush_markers(&self, workspace: &mut Workspace) {
-        for database in self.group.first().flushed_databases() {
-            let marker = workspace.entry(&flush_marker(database), Need::Value);
-            marker.set_internal_value(Value::EMPTY, Life::For(MARKER_LIFE.as_millis() as i64));
+    /// Notes the markers for the transaction's own commands, and for the missing questions of its scripts. A transaction without
+    /// leases only reads, and needs none.
+    pub(super) fn request_markers(&mut self, state: &mut TransactionState) {
+        if self.plan.is_leasing {
+            let transaction = self.group.first();
+            let asked = transaction.questions().map(|it| it.1);
+            let databases = asked
+                .chain(transaction.flushed_databases())
+                .chain(state.answers.missing_databases());
+            self.markers.request(databases, &mut state.workspace);
         }
     }
 
@@ -69,25 +55,18 @@ impl GroupAttempt<'_> {
         }
         let mut keyspace = None;
         for (place, database, question) in transaction.questions() {
-            if matches!(question, Question::Flush | Question::FlushAll)
-                || transaction.flushes_before(place, database)
+            // A run asks for the sample of RANDOMKEY, because only a run knows how many keys are left.
+            if matches!(
+                question,
+                Question::Flush | Question::FlushAll | Question::RandomKey
+            ) || transaction.flushes_before(place, database)
             {
                 continue;
             }
             let keyspace = &*keyspace.get_or_insert_with(|| self.keyspace());
             let requests = self.requests.with_new_deadline();
-            let reply = match question {
-                // The transaction may have deleted some keys of the page.
-                Question::RandomKey => {
-                    let page = Question::Scan(ScanOptions::FIRST);
-                    self.renewing(requests.ask_cluster(keyspace, database, page))
-                        .await
-                }
-                _ => {
-                    self.renewing(requests.ask_for_client(keyspace, database, question.clone()))
-                        .await
-                }
-            };
+            let reply = requests.ask_for_client(keyspace, database, question.clone());
+            let reply = self.renewing(reply).await;
             state.workspace.charge(reply.encoded_bytes());
             state.cluster_replies.insert(place, reply);
             state.reserve_memory();
@@ -141,7 +120,6 @@ impl GroupAttempt<'_> {
     /// Notes the keys of a database as missing, unless the workspace has read them.
     async fn scan(&self, database: Database, workspace: &mut Workspace) -> Result<(), Unfinished> {
         let max = self.requests.route.port.key_budget.keys_max();
-        let markers = self.group.first().flushed_databases().count();
         let keyspace = &self.requests.route.guard.keyspace;
         let mut options = ScanOptions::FIRST;
         options.is_for_deletion = true;
@@ -162,7 +140,7 @@ impl GroupAttempt<'_> {
                 let place = workspace.declare(&Key::new(database.stored(name.clone())));
                 workspace.request(place, Need::Presence);
             }
-            let count = workspace.len() - markers;
+            let count = workspace.len() - self.markers.len();
             if count > max {
                 return Err(Unfinished::Fault(Fault::LargeFlush { count, max }));
             }
@@ -176,7 +154,7 @@ impl GroupAttempt<'_> {
     }
 
     /// Keeps the present leases until `work` completes.
-    async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn renewing<T>(&self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
             output = work => output,
