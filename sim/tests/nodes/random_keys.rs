@@ -58,6 +58,18 @@ fn random_keys_come_from_all_pages() {
 }
 
 #[test]
+fn each_script_can_draw_all_keys_of_a_small_database_and_its_own() {
+    let cluster = RedisCluster::new(3, ROUND_TRIP);
+    assert_eq!(cluster.execute(0, "MSET a 1 b 1 c 1 d 1").0, "+OK");
+    let script = "redis.call('SET','own',1)\
+        local\tseen={}for\ti=1,200\tdo\tseen[redis.call('RANDOMKEY')]=1\tend\t\
+        redis.call('DEL','own')return(seen.a+seen.b+seen.c+seen.d+seen.own)";
+    for node in 0..3 {
+        assert_eq!(cluster.execute(node, &format!("EVAL {script} 0")).0, ":5");
+    }
+}
+
+#[test]
 fn a_transaction_finds_the_key_that_it_has_not_deleted() {
     let cluster = filled(3, ROUND_TRIP);
     let listed = cluster.execute(0, "KEYS *").0;

@@ -56,12 +56,20 @@ pub(in crate::resp) fn adapt(
     }
 }
 
-/// The reply to RANDOMKEY in a database that has no keys but those of the pending changes.
-pub(in crate::resp) fn random_key(workspace: &Workspace, database: Database, seed: u64) -> Reply {
+/// Picks among the keys that the changes have created and `others` stored keys. Returns `None` if it picks a stored key. Without
+/// stored keys, it also picks among those that the changes have overwritten.
+pub(in crate::resp) fn random_key(
+    workspace: &Workspace,
+    database: Database,
+    others: usize,
+    seed: u64,
+) -> Option<Reply> {
     let changed = workspace.changed_keys(database);
-    let names = Vec::from_iter(changed.filter(|it| it.entry.exists()).map(|it| it.name));
-    let name = names.get(random_index(seed, names.len()));
-    name.cloned().map_or(Reply::Null, Reply::Bytes)
+    let created = changed.filter(|it| it.entry.exists() && (others == 0 || !it.existed));
+    let names = Vec::from_iter(created.map(|it| it.name));
+    // The seed must differ from the one that picks a stored key.
+    let name = names.get(random_index(!seed, names.len() + others));
+    name.cloned().map(Reply::Bytes)
 }
 
 /// The cursor and the names of a page of SCAN.

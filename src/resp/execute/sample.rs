@@ -1,6 +1,8 @@
 //! The keys from which RANDOMKEY picks. A sample begins at a random position of the database, and grows by pages of a scan, which
 //! wraps around at the end.
 
+use std::collections::HashSet;
+
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::{
@@ -8,6 +10,9 @@ use crate::{
     keyspace::ScanPage,
     resp::wire::reply::Reply,
 };
+
+/// A smaller sample is used only if it has ended. Otherwise the keys at the end of a small database would be more likely.
+const KEYS_MIN: usize = 32;
 
 enum Progress {
     Unread,
@@ -88,12 +93,21 @@ impl Sample {
         }
         let bytes = page.keys.iter().map(|it| it.len() + size_of::<Key>()).sum();
         let stored = page.keys.into_iter().map(|it| self.database.stored(it));
-        self.keys.extend(stored.map(Key::new));
+        let mut keys = Vec::from_iter(stored.map(Key::new));
+        // The last page can reach beyond the start.
+        if self.has_ended() {
+            let known = HashSet::<&Key>::from_iter(&self.keys);
+            keys.retain(|it| !known.contains(it));
+        }
+        self.keys.append(&mut keys);
         bytes
     }
 
     /// The reply to RANDOMKEY: one of the keys for which `exists` holds. `None` if the sample needs another page.
     pub(super) fn pick(&self, seed: u64, mut exists: impl FnMut(&Key) -> bool) -> Option<Reply> {
+        if self.keys.len() < KEYS_MIN && !self.has_ended() {
+            return None;
+        }
         let (before, after) = self.keys.split_at(random_index(seed, self.keys.len()));
         match (
             after.iter().chain(before).find(|it| exists(it)),

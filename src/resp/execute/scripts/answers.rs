@@ -21,7 +21,7 @@ use crate::{
             pending_keys::{self, is_on_all_keys, listed_names},
             requests::Requests,
             sample::Sample,
-            transaction_limits::CONCURRENT_REQUESTS,
+            transaction_limits::{CONCURRENT_REQUESTS, SMALL_KEYS_MAX},
             workspace::{UNDECLARED_BYTES, Workspace},
         },
         push::pubsub,
@@ -99,20 +99,19 @@ impl Answers {
             examined += 1;
             workspace.may_exist(key)
         };
-        match self
-            .samples
-            .get(&database)
-            .and_then(|it| it.pick(seed, exists))
-        {
-            Some(Reply::Null) => {
-                let reply = pending_keys::random_key(workspace, database, seed);
-                (Some(reply), examined + workspace.len())
-            }
-            reply => {
-                self.exhausted.extend(reply.is_none().then_some(database));
-                (reply, examined)
-            }
+        let sample = self.samples.get(&database);
+        let Some((stored, others)) = sample.and_then(|it| Some((it.pick(seed, exists)?, it.len())))
+        else {
+            self.exhausted.insert(database);
+            return (None, examined);
+        };
+        let others = if stored == Reply::Null { 0 } else { others };
+        // A pass over a large workspace for each call would make a loop quadratic.
+        if others > 0 && workspace.len() > SMALL_KEYS_MAX {
+            return (Some(stored), examined);
         }
+        let created = pending_keys::random_key(workspace, database, others, seed);
+        (created.or(Some(stored)), examined + workspace.len())
     }
 
     pub(in crate::resp) fn has_missing(&self) -> bool {

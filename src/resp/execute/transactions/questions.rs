@@ -128,7 +128,7 @@ pub(super) fn apply(
     let seed = xxhash_rust::xxh3::xxh3_64_with_seed(&place.to_le_bytes(), transaction.caller.seed);
     let answer = match question {
         Question::RandomKey if is_flushed => {
-            return pending_keys::random_key(&state.workspace, database, seed);
+            pending_keys::random_key(&state.workspace, database, 0, seed)
         }
         Question::RandomKey => state.answers.random_key(database, &state.workspace, seed).0,
         _ if !is_flushed => state.cluster_replies.get(&place).cloned(),
