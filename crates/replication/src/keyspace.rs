@@ -7,7 +7,7 @@
 //! - `query`: selects owners and waits for their answers. `tally`: counts the answers, without I/O.
 //! - `relay`: asks an owner through another one.
 //! - `scan`, `flush`, `count`, `copies`, `backup`: the operations. `cursor`: cursors of scans, as clients see them.
-//! - `members`: asks all members. `database_lease`: keeps other clients out of the databases that a transaction flushes.
+//! - `members`: asks all members. `database_lease`: protects the keys that a transaction lists, counts or flushes.
 
 mod backup;
 mod copies;

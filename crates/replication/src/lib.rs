@@ -40,8 +40,8 @@ pub mod wal;
 #[cfg(feature = "planted-bugs")]
 use shard_cache_core::planted;
 use shard_cache_core::{
-    collections, envelope, event, intent, key, operation, patch, permits, proposal, protocol,
-    quorum, receipts, ring, scale, slot_set, store, subscription, survey, sync, trace, tree,
-    update, value, version,
+    collections, envelope, event, intent, key, operation, patch, pattern, permits, proposal,
+    protocol, quorum, receipts, ring, scale, slot_set, store, subscription, survey, sync, trace,
+    tree, update, value, version,
 };
 use shard_cache_runtime::{background, clock, clock_skew, config, security, telemetry, workers};

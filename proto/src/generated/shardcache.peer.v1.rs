@@ -1837,18 +1837,24 @@ pub mod survey_request {
         #[prost(message, optional, tag = "3")]
         pub keys: ::core::option::Option<Keys>,
     }
-    /// The receiver refuses other changes in the databases, and notes the phantoms: keys that still get a value or a lock.
+    /// The receiver notes the phantoms: the matching keys of these databases that get a record or a lock.
     #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
     pub struct DatabaseLease {
         #[prost(message, optional, tag = "1")]
         pub holder: ::core::option::Option<super::Ballot>,
         #[prost(uint32, repeated, tag = "2")]
         pub databases: ::prost::alloc::vec::Vec<u32>,
-        /// How long the receiver refuses changes after this request, in milliseconds.
+        /// How long a blocking lease lasts after this request, in milliseconds.
         #[prost(uint32, tag = "3")]
         pub millis: u32,
         #[prost(enumeration = "database_lease::Step", tag = "4")]
         pub step: i32,
+        /// A glob-style pattern for the names of the keys.
+        #[prost(bytes = "bytes", tag = "5")]
+        pub pattern: ::prost::bytes::Bytes,
+        /// Whether the receiver refuses the changes of other clients.
+        #[prost(bool, tag = "6")]
+        pub is_blocking: bool,
     }
     /// Nested message and enum types in `DatabaseLease`.
     pub mod database_lease {

@@ -9,6 +9,7 @@ mod failed_logs;
 mod local_reads;
 mod outcomes;
 mod own_copies;
+mod phantoms;
 mod queues;
 mod random_keys;
 mod redis_cluster;

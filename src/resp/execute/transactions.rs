@@ -10,7 +10,8 @@
 //! - `jobs`: executes the transactions that share a key as groups. `schedule`: forms the groups. `scheduler`: their shared state.
 //!   `gather`: waits for the clients of the next group.
 //! - `outbox`: forwards transactions to the sequencer. `sequencer`: takes them. `encoding`: their messages.
-//! - `questions`: commands on the whole cluster. `markers`: orders the transactions that have them.
+//! - `questions`: commands on the whole cluster. `markers`: orders the transactions that have them. `scope`: the keys that
+//!   they cover.
 //! - `budget`: limits the number of keys.
 //! - `rewrites`: repeats a transaction whose watched keys have new versions, but no changes.
 //! - `deletes`: commits a script that deletes very many keys.
@@ -34,6 +35,7 @@ mod rewrites;
 pub(super) mod run;
 mod schedule;
 pub(in crate::resp) mod scheduler;
+mod scope;
 mod sequencer;
 mod unfinished;
 mod watch_checks;

@@ -108,6 +108,8 @@ pub(in crate::resp) struct Workspace {
     used_keys: usize,
     /// Total size of the values that were read.
     read_bytes: usize,
+    /// The size of the replies to questions.
+    answer_bytes: usize,
     /// How much commands have enlarged values.
     added_bytes: usize,
 }
@@ -137,6 +139,7 @@ impl Workspace {
             scripts: 0,
             used_keys: 0,
             read_bytes: 0,
+            answer_bytes: 0,
             added_bytes: 0,
         }
     }
@@ -179,7 +182,7 @@ impl Workspace {
     /// Like [`Self::declare`], for a key that a script has named.
     fn discover(&mut self, key: &Key) -> usize {
         self.find(key).unwrap_or_else(|| {
-            self.charge(key.bytes().len() + UNDECLARED_BYTES);
+            self.read_bytes += key.bytes().len() + UNDECLARED_BYTES;
             // The name is a slice of the command, and would keep the command's values in memory.
             self.add(Key::new(Bytes::copy_from_slice(key.bytes())))
         })
@@ -343,12 +346,17 @@ impl Workspace {
 
     /// Counts memory that a script holds besides values, such as the names of its keys, towards the limit.
     pub(in crate::resp) const fn charge(&mut self, bytes: usize) {
-        self.read_bytes += bytes;
+        self.answer_bytes += bytes;
+    }
+
+    /// Undoes all calls of [`Self::charge`].
+    pub(in crate::resp) const fn refund(&mut self) {
+        self.answer_bytes = 0;
     }
 
     /// The size that counts towards the limit, in bytes.
     pub(in crate::resp) const fn bytes(&self) -> usize {
-        self.read_bytes + self.added_bytes
+        self.read_bytes + self.answer_bytes + self.added_bytes
     }
 
     fn bytes_max(&self) -> usize {

@@ -78,13 +78,13 @@ impl Store {
     ) -> Option<Vec<u64>> {
         let (mut places, mut has_ended) = (Vec::new(), false);
         for shard in &self.shards {
-            let leases = &mut lock(shard).leases.databases;
+            let mut shard = lock(shard);
             match step {
-                LeaseStep::Begin => leases.begin(lease, now_millis),
+                LeaseStep::Begin => shard.begin_database_lease(lease, now_millis),
                 LeaseStep::Renew => {}
-                LeaseStep::End => leases.end(lease.holder),
+                LeaseStep::End => shard.leases.databases.end(lease.holder),
             }
-            match leases.renew(lease.holder, now_millis) {
+            match shard.leases.databases.renew(lease, now_millis) {
                 Some(phantoms) => places.extend(phantoms.iter().map(|it| it.0)),
                 None => has_ended = true,
             }

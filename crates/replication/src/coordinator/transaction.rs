@@ -48,6 +48,7 @@ use crate::{
     intent::Content,
     key::{Database, Key},
     operation::Lease,
+    pattern::Pattern,
     store::{
         DatabaseLease, Holder, OwnCopy, Record,
         lease_times::{LEASE_DOUBLINGS_MAX, LEASE_MILLIS, LEASE_RENEWAL},
@@ -354,10 +355,17 @@ impl<'a> DistributedTransaction<'a> {
 
     /// The lease of databases that belongs to this attempt.
     #[must_use]
-    pub const fn database_lease(&self, databases: Vec<Database>) -> DatabaseLease {
+    pub const fn database_lease(
+        &self,
+        databases: Vec<Database>,
+        pattern: Pattern,
+        is_blocking: bool,
+    ) -> DatabaseLease {
         DatabaseLease {
             holder: self.id(),
             databases,
+            pattern,
+            is_blocking,
             millis: self.lease.holder.millis,
         }
     }

@@ -102,6 +102,13 @@ impl Keyspace {
         Ok(keys)
     }
 
+    /// Whether this node has evicted entries, and still has more than `keys`. A count then lists most of them.
+    #[must_use]
+    pub fn evicts_beyond(&self, keys: usize) -> bool {
+        let stats = self.context.store.stats();
+        stats.entries > keys && stats.evictions_capacity + stats.evictions_memory > 0
+    }
+
     /// Asks the owners for their counts. Writes in flight cause short disputes, so a large count asks about the disputed
     /// slots again for as long as each query halves their number.
     async fn compare_counts(

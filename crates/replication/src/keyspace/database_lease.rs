@@ -57,7 +57,7 @@ impl Keyspace {
             members,
             _renewals: renewals,
         };
-        leased.members = Vec::from_iter(leased.ask(LeaseStep::Begin).await?.into_keys());
+        leased.begin().await?;
         Ok(Some(leased))
     }
 
@@ -109,8 +109,31 @@ impl LeasedDatabases {
         self.is_local
     }
 
-    /// Whether it is certain that no quorum has stored a value or a lock for other keys than `known` since the lease began.
-    pub async fn confirm(&self, known: &[Key]) -> bool {
+    /// The lease, if it is a blocking one.
+    #[must_use]
+    pub fn blocking(&self) -> Option<&DatabaseLease> {
+        self.lease.is_blocking.then_some(&self.lease)
+    }
+
+    /// Replaces the lease by another one of the same holder, and forgets its phantoms.
+    ///
+    /// # Errors
+    /// As for [`Keyspace::lease_databases`].
+    pub async fn replace(&mut self, lease: DatabaseLease) -> Result<(), Unavailable> {
+        self.lease = lease;
+        self.begin().await
+    }
+
+    /// A member that does not answer no longer counts, because a late request would make it forget phantoms.
+    async fn begin(&mut self) -> Result<(), Unavailable> {
+        self.members = Vec::from_iter(self.ask(LeaseStep::Begin).await?.into_keys());
+        Ok(())
+    }
+
+    /// Whether it is certain that no quorum has stored a record or a lock for other keys than `known` since the lease began.
+    /// Afterwards the lease is a blocking one.
+    pub async fn confirm(&mut self, known: &[Key]) -> bool {
+        self.lease.is_blocking = true;
         let Ok(answers) = self.ask(LeaseStep::Renew).await else {
             return false;
         };

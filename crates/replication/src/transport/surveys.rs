@@ -22,6 +22,7 @@ use super::{
     },
 };
 use crate::{
+    pattern::Pattern,
     ring::{RingMember, slot::Vote},
     slot_set::SlotSet,
     store::{DatabaseLease, KeyPage, KeysWanted, Lacking, LeaseStep},
@@ -86,6 +87,8 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
             Some(WireSubject::DatabaseLease(survey_request::DatabaseLease {
                 holder: Some(encode_ballot(lease.holder)),
                 databases: Vec::from_iter(lease.databases.iter().map(|it| it.number().into())),
+                pattern: lease.pattern.0.clone(),
+                is_blocking: lease.is_blocking,
                 millis: lease.millis,
                 step: match step {
                     LeaseStep::Begin => database_lease::Step::Begin,
@@ -163,6 +166,8 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
                     holder: decode_ballot(lease.holder.unwrap_or_default()),
                     databases: (lease.databases.iter().copied().map(database))
                         .collect::<Result<_, _>>()?,
+                    pattern: Pattern(lease.pattern.clone()),
+                    is_blocking: lease.is_blocking,
                     millis: lease.millis,
                 },
                 match lease.step() {

@@ -118,10 +118,13 @@ impl Answers {
         !self.missing.is_empty() || !self.exhausted.is_empty()
     }
 
-    /// The databases whose keys the missing questions cover. One can appear several times.
-    pub(in crate::resp) fn missing_databases(&self) -> impl Iterator<Item = Database> {
+    /// The missing questions on all keys, each with its database.
+    pub(in crate::resp) fn missing_on_all_keys(
+        &self,
+    ) -> impl Iterator<Item = (Database, &Question)> {
         let on_all_keys = self.missing.iter().filter(|it| is_on_all_keys(&it.1));
-        (on_all_keys.map(|it| it.0.0)).chain(self.exhausted.iter().copied())
+        let samples = self.exhausted.iter().map(|it| (*it, &Question::RandomKey));
+        (on_all_keys.map(|it| (it.0.0, &it.1))).chain(samples)
     }
 
     fn insert(&mut self, asked: &Asked, reply: Reply, workspace: &mut Workspace) {

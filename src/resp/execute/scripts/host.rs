@@ -85,6 +85,14 @@ impl TransactionState {
         }
     }
 
+    /// Prepares for asking all questions again. The earlier runs no longer count towards the limits.
+    pub(in crate::resp) fn forget_answers(&mut self) {
+        (self.answers, self.work) = (Answers::default(), self.work.of_next_script());
+        self.cluster_replies.clear();
+        self.workspace.refund();
+        self.workspace.reset();
+    }
+
     /// Whether the last run has needed keys or replies that had not been read.
     pub(in crate::resp) fn has_missing(&self) -> bool {
         self.workspace.has_missing() || self.answers.has_missing()

@@ -2,6 +2,7 @@
 
 mod all_keys;
 mod kills;
+mod phantoms;
 mod reads;
 mod tracking;
 
@@ -12,6 +13,7 @@ use super::{
     group::{Group, PartResults},
     long_run,
     markers::Markers,
+    scope::Scope,
     unfinished::Unfinished,
 };
 use crate::{
@@ -47,6 +49,8 @@ pub(super) struct Plan {
     pub(super) keys: Vec<(Key, Need)>,
     /// Whether the runs need a separate thread.
     pub(super) is_long: bool,
+    /// Whether other clients have written keys that a command on all keys covers. Attempts then block these clients.
+    has_phantoms: bool,
     /// The id of the first attempt that has failed.
     pub(super) waiting_since: Option<Version>,
 }
@@ -70,6 +74,9 @@ pub(super) struct GroupAttempt<'a> {
     /// For a client with CLIENT TRACKING, a request for each key.
     tracked: Vec<TrackedRequest<'a>>,
     markers: Markers,
+    scope: Scope,
+    /// The lease of the scope.
+    databases: Option<Box<LeasedDatabases>>,
     /// The node's number of kills when the attempt began.
     kills: u64,
 }
@@ -91,6 +98,8 @@ impl<'a> GroupAttempt<'a> {
                 .begin_transaction(options, requests.trace.clone()),
             tracked: Vec::new(),
             markers: Markers::default(),
+            scope: Scope::default(),
+            databases: None,
             kills: requests.route.port.busy_scripts.kills(),
         }
     }
@@ -150,30 +159,39 @@ impl<'a> GroupAttempt<'a> {
         if !is_speculative {
             self.load(&mut state, true).await?;
         }
-        let databases = match has_questions {
-            true => Box::pin(self.load_all_keys(&mut state)).await?,
-            false => None,
-        };
-        // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
-        state
-            .workspace
-            .set_time(route.guard.coordinator.now_millis());
-        let renewal = self.transaction.renew_leases();
-        let (results, mut state) = tokio::select! {
-            biased;
-            ended = self.run_until_complete(state, is_speculative) => ended?,
-            never = renewal => match never {},
+        if has_questions {
+            Box::pin(self.lease_for_commands()).await?;
+            Box::pin(self.load_all_keys(&mut state)).await?;
+        }
+        let mut repeats = 0;
+        let results = loop {
+            // All commands see the same time. It is not earlier than the time that the previous holder of the leases saw.
+            state
+                .workspace
+                .set_time(route.guard.coordinator.now_millis());
+            let results;
+            let renewal = self.transaction.renew_leases();
+            (results, state) = tokio::select! {
+                biased;
+                ended = self.run_until_complete(state, is_speculative) => ended?,
+                never = renewal => match never {},
+            };
+            if self.databases.is_none()
+                || Box::pin(self.check_phantoms(&mut state, repeats)).await?
+            {
+                break results;
+            }
+            repeats += 1;
         };
         self.prevent_kills()?;
         if self.markers.len() > 0
-            && (group.first().flushed_databases().next().is_some()
-                || state.workspace.all_changed_keys().next().is_some())
+            && (group.first().has_flush() || state.workspace.all_changed_keys().next().is_some())
         {
             self.markers.change(&mut state.workspace);
         }
         let events = std::mem::take(&mut state.events);
         let open = (!events.is_empty()).then(|| route.guard.notifications.begin_write());
-        self.commit(state, databases).await?;
+        self.commit(state).await?;
         if open.is_some() {
             self.publish(events);
         }
@@ -243,6 +261,7 @@ impl<'a> GroupAttempt<'a> {
             }
             self.load(&mut state, false).await?;
             if state.answers.has_missing() {
+                Box::pin(self.lease_for_run(&mut state)).await?;
                 let (keyspace, workspace) = (self.keyspace(), &mut state.workspace);
                 let loaded =
                     (state.answers).load(self.requests, &keyspace, workspace, &mut load_time);
@@ -283,8 +302,12 @@ impl<'a> GroupAttempt<'a> {
         while let Some(wanted) = run.next_wanted().await {
             load_time.check().map_err(Unfinished::Fault)?;
             let began = route.guard.clock.monotonic();
+            let locking = match self.needs_lease(&wanted.key) {
+                true => Locking::Lease,
+                false => Locking::None,
+            };
             let read = self
-                .read(&[(wanted.key, wanted.need, Locking::None)])
+                .read(&[(wanted.key, wanted.need, locking)])
                 .await?
                 .pop();
             if let Some(read) = read {
@@ -296,11 +319,7 @@ impl<'a> GroupAttempt<'a> {
         run.end().await.map_err(Unfinished::Fault)
     }
 
-    async fn commit(
-        &mut self,
-        mut state: TransactionState,
-        databases: Option<Box<LeasedDatabases>>,
-    ) -> Result<(), Unfinished> {
+    async fn commit(&mut self, mut state: TransactionState) -> Result<(), Unfinished> {
         let (may_write, has_scripts, workspace) = (
             self.group.may_write(),
             self.group.has_scripts(),
@@ -313,8 +332,8 @@ impl<'a> GroupAttempt<'a> {
         let mut keys = workspace.take_keys(may_write);
         let markers = Vec::from_iter(self.markers.keys());
         let keys_max = self.requests.route.port.key_budget.keys_max();
-        if let Some(databases) = databases {
-            return Box::pin(self.commit_flush(keys, databases)).await;
+        if let Some(databases) = self.databases.take() {
+            return Box::pin(self.commit_leased(keys, databases)).await;
         } else if has_scripts && deletes::needs_parts(&keys, &markers, keys_max) {
             keys.retain(|it| !markers.contains(&it.key));
             self.transaction.confirm(&keys).await?;

@@ -46,6 +46,10 @@ impl ClientTransaction {
         self.questions().next().is_some()
     }
 
+    pub(super) fn has_flush(&self) -> bool {
+        self.questions().any(|it| it.2.is_flush())
+    }
+
     /// Whether a command before this place flushes the database.
     pub(super) fn flushes_before(&self, place: usize, database: Database) -> bool {
         let mut earlier = self.questions().take_while(|it| it.0 < place);

@@ -1,12 +1,15 @@
-//! Database leases. A transaction that flushes leases whole databases, so that other clients create no keys until it commits.
+//! Database leases. A transaction with a command on all keys leases the keys that match a pattern, whether they exist or not.
 //!
-//! Like the lease of a key, it can expire, and it does not stop hints, repairs or updates that have their promises. The shard
-//! therefore also notes the *phantoms*: the keys that get a value or a lock in spite of the lease.
+//! The shard notes the *phantoms*: the keys that get a record or a lock during the lease. A *blocking* lease also refuses the
+//! writes of other clients. Like the lease of a key, it can expire, and it does not stop hints, repairs or updates that have their
+//! promises.
 
 use std::collections::BTreeSet;
 
+use super::Shard;
 use crate::{
     key::{DATABASES, Database},
+    pattern::Pattern,
     store::{
         entry::{Position, Probe},
         lease_times::GRANTED_MILLIS_MAX,
@@ -16,6 +19,8 @@ use crate::{
 
 /// A lease ends if one shard has more phantoms.
 const PHANTOMS_MAX: usize = 1024;
+/// The phantom that stands for all keys of a flushed database.
+const FLUSHED: Position = Position(u64::MAX);
 
 /// What a transaction requests.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -23,21 +28,28 @@ pub struct DatabaseLease {
     /// The [id](super::Holder::id) of the attempt.
     pub holder: Version,
     pub databases: Vec<Database>,
-    /// How long the lease keeps other clients out after its last renewal, in milliseconds.
+    pub pattern: Pattern,
+    pub is_blocking: bool,
+    /// How long a blocking lease keeps other clients out after its last renewal, in milliseconds.
     pub millis: u32,
 }
 
-/// What a transaction that flushes asks of each node.
+/// What the holder asks of each node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseStep {
+    /// Replaces the holder's lease, if it has one. The first phantoms are the locked keys.
     Begin,
+    /// Can also turn the lease into a blocking one.
     Renew,
     End,
 }
 
 impl DatabaseLease {
-    fn covers(&self, key: &[u8]) -> bool {
-        !Database::is_internal(key) && self.databases.contains(&Database::of_stored(key).0)
+    pub fn covers(&self, key: &[u8]) -> bool {
+        let (database, name) = Database::of_stored(key);
+        !Database::is_internal(key)
+            && self.databases.contains(&database)
+            && self.pattern.matches(name)
     }
 
     fn end_millis(&self, now_millis: u64) -> u64 {
@@ -63,28 +75,31 @@ impl DatabaseLeases {
         self.0.is_empty()
     }
 
-    /// A repetition keeps the phantoms.
-    pub(in crate::store) fn begin(&mut self, lease: &DatabaseLease, now_millis: u64) {
-        if self.renew(lease.holder, now_millis).is_some() {
-            return;
-        }
+    pub(super) fn begin(
+        &mut self,
+        lease: &DatabaseLease,
+        phantoms: BTreeSet<Position>,
+        now_millis: u64,
+    ) {
+        self.end(lease.holder);
         if self.0.len() >= DATABASES.into() {
             self.0.remove(0);
         }
         self.0.push(Granted {
             lease: lease.clone(),
             until_millis: lease.end_millis(now_millis),
-            phantoms: BTreeSet::new(),
+            phantoms,
         });
     }
 
     /// Returns the phantoms, or `None` if the lease has ended. An expired lease has not ended yet.
     pub(in crate::store) fn renew(
         &mut self,
-        holder: Version,
+        lease: &DatabaseLease,
         now_millis: u64,
     ) -> Option<&BTreeSet<Position>> {
-        let granted = self.0.iter_mut().find(|it| it.lease.holder == holder)?;
+        let granted = (self.0.iter_mut()).find(|it| it.lease.holder == lease.holder)?;
+        granted.lease.is_blocking |= lease.is_blocking;
         granted.until_millis = granted.lease.end_millis(now_millis);
         Some(&granted.phantoms)
     }
@@ -93,13 +108,15 @@ impl DatabaseLeases {
         self.0.retain(|it| it.lease.holder != holder);
     }
 
-    /// The holder of the newest lease of the key's database that has not expired.
+    /// The holder of the newest blocking lease of the key that has not expired.
     pub(super) fn holder(&self, key: &[u8], now_millis: u64) -> Option<Version> {
-        let applies = |it: &&Granted| now_millis < it.until_millis && it.lease.covers(key);
+        let applies = |it: &&Granted| {
+            it.lease.is_blocking && now_millis < it.until_millis && it.lease.covers(key)
+        };
         self.0.iter().rfind(applies).map(|it| it.lease.holder)
     }
 
-    /// Notes that a key gets a value or a lock. It is no phantom for `key_holder`, which has the lease of the key.
+    /// Notes that a key gets a record or a lock. It is no phantom for `key_holder`, which has the lease of the key.
     pub(super) fn note(&mut self, probe: &Probe<'_>, key_holder: Option<Version>) {
         self.0.retain_mut(|it| {
             if it.lease.covers(probe.bytes) && key_holder != Some(it.lease.holder) {
@@ -109,9 +126,31 @@ impl DatabaseLeases {
         });
     }
 
+    pub(super) fn note_flush(&mut self, database: Database) {
+        for granted in &mut self.0 {
+            if granted.lease.databases.contains(&database) {
+                granted.phantoms.insert(FLUSHED);
+            }
+        }
+    }
+
     /// Ends the leases that have expired long ago.
     pub(super) fn expire(&mut self, now_millis: u64) {
         self.0
             .retain(|it| now_millis < it.until_millis + u64::from(GRANTED_MILLIS_MAX));
+    }
+}
+
+impl Shard {
+    /// A transaction with a lock may already have taken effect, although scans and counts do not show that yet.
+    pub(in crate::store) fn begin_database_lease(
+        &mut self,
+        lease: &DatabaseLease,
+        now_millis: u64,
+    ) {
+        let locked = self.promises.locked();
+        let covered = locked.filter(|(_, key)| lease.covers(key.bytes()));
+        let phantoms = covered.map(|(position, _)| position).collect();
+        self.leases.databases.begin(lease, phantoms, now_millis);
     }
 }

@@ -209,7 +209,7 @@ impl Leases {
         database_holder.is_none() || database_holder == holder
     }
 
-    /// Tells the database leases that a key gets a value or a lock.
+    /// Tells the database leases that a key gets a record or a lock.
     #[inline]
     pub(super) fn note_phantom(&mut self, probe: &Probe<'_>) {
         if !self.databases.is_empty() {

@@ -1,14 +1,10 @@
-//! The part of an attempt that concerns commands on all keys.
-//!
-//! For a flush, the attempt leases the database, scans it, and deletes the keys that it finds.
-
-use futures_util::FutureExt as _;
+//! Asks the commands on all keys of an attempt. For a flush, it scans the database, and leases the keys that it finds.
 
 use super::{GroupAttempt, Unfinished};
 use crate::{
-    coordinator::transaction::{Dependency, Need, Setback, TransactionKey},
+    coordinator::transaction::Need,
     key::{Database, Key},
-    keyspace::{Keyspace, LeasedDatabases},
+    keyspace::Keyspace,
     resp::{
         commands::{command::Question, scanning::ScanOptions},
         execute::{
@@ -30,18 +26,17 @@ impl GroupAttempt<'_> {
             let asked = transaction.questions().map(|it| it.1);
             let databases = asked
                 .chain(transaction.flushed_databases())
-                .chain(state.answers.missing_databases());
+                .chain(state.answers.missing_on_all_keys().map(|it| it.0));
             self.markers.request(databases, &mut state.workspace);
         }
     }
 
-    /// Leases the databases and the keys that the transaction flushes, and asks its other questions.
+    /// Leases the keys that the transaction flushes, and asks its other questions. Call this after each lease of the scope.
     pub(super) async fn load_all_keys(
         &mut self,
         state: &mut TransactionState,
-    ) -> Result<Option<Box<LeasedDatabases>>, Unfinished> {
+    ) -> Result<(), Unfinished> {
         let transaction = self.group.first();
-        let leased = self.renewing(self.lease_databases()).await?;
         self.transaction.wait_for_leases();
         for database in Vec::from_iter(transaction.flushed_databases()) {
             self.renewing(self.scan(database, &mut state.workspace))
@@ -74,47 +69,13 @@ impl GroupAttempt<'_> {
                 return Err(Unfinished::Fault(state.workspace.size_fault()));
             }
         }
-        Ok(leased.map(Box::new))
+        Ok(())
     }
 
     /// The keyspace for the questions of this attempt, with its present leases.
     pub(super) fn keyspace(&self) -> Keyspace {
-        (self.requests.route.guard.keyspace).holding(self.transaction.held_leases())
-    }
-
-    async fn lease_databases(&self) -> Result<Option<LeasedDatabases>, Setback> {
-        let databases = Vec::from_iter(self.group.first().flushed_databases());
-        if databases.is_empty() {
-            return Ok(None);
-        }
-        let (guard, lease) = (
-            &self.requests.route.guard,
-            self.transaction.database_lease(databases),
-        );
-        let leased = guard
-            .keyspace
-            .lease_databases(lease, guard.limits.request_timeout);
-        leased.await.map_err(|it| Setback::Failed(it.into()))
-    }
-
-    /// Commits unless a key that the commit does not check has got a value or a lock since the scan began.
-    pub(super) async fn commit_flush(
-        &mut self,
-        keys: Vec<TransactionKey>,
-        databases: Box<LeasedDatabases>,
-    ) -> Result<(), Unfinished> {
-        let checked = keys.iter().filter(|it| it.dependency != Dependency::None);
-        let checked = Vec::from_iter(checked.map(|it| it.key.clone()));
-        // The single-owner path stores no intents, so it also works in a full cache.
-        if databases.is_local() {
-            return match databases.confirm(&checked).await {
-                true => Ok(self.transaction.commit(keys, None).await?),
-                false => Err(Unfinished::Conflict),
-            };
-        }
-        // The lease ends with the condition. Resolving can wait for another transaction, which the lease would block.
-        let condition = async move { databases.confirm(&checked).await }.boxed();
-        Ok(self.transaction.commit(keys, Some(condition)).await?)
+        let leases = self.transaction.held_leases(self.blocking_lease().cloned());
+        self.requests.route.guard.keyspace.holding(leases)
     }
 
     /// Notes the keys of a database as missing, unless the workspace has read them.

@@ -8,7 +8,7 @@ use crate::{
         Command,
         transaction::{KeyRead, Locking, Need, PROMISED_KEYS_MAX},
     },
-    key::Key,
+    key::{Database, Key},
     resp::execute::{
         scripts::TransactionState, transaction_limits::LEASED_KEYS_MAX, transactions::Item,
     },
@@ -33,6 +33,14 @@ impl<'a> GroupAttempt<'a> {
                 .note_read(key, read.0.has_value);
         }
         Ok(results)
+    }
+
+    /// Whether a key needs a lease however many keys the attempt has. Under a blocking database lease, a read without one could
+    /// not settle the key.
+    pub(super) fn needs_lease(&self, key: &Key) -> bool {
+        let bytes = key.bytes();
+        Database::is_internal(bytes) && self.markers.keys().any(|it| it == *key)
+            || self.blocking_lease().is_some_and(|it| it.covers(bytes))
     }
 
     /// Reads the missing keys. `is_first` is whether they are the declared ones.
@@ -65,7 +73,7 @@ impl<'a> GroupAttempt<'a> {
             let reads = some.iter().map(|(place, need)| {
                 let key = state.workspace.key(*place);
                 let locking = match &promised {
-                    _ if !is_leasing => Locking::None,
+                    _ if !is_leasing && !self.needs_lease(key) => Locking::None,
                     Some(promised) if promised.contains(key) => Locking::Promise,
                     Some(_) | None => Locking::Lease,
                 };
