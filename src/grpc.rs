@@ -4,6 +4,7 @@
 //!   all other services.
 //! - `call`, `receive`, `encoding`: headers, request messages and compression of calls; `respond`: encoding of
 //!   responses; `large_responses`: responses that reserve memory in the transit budget.
+//! - `recovery`: limits the running calls after the permits of local reads have lapsed.
 //! - `health`, `reflection`, `descriptors`: standard gRPC services.
 
 pub mod cache;
@@ -13,6 +14,7 @@ mod encoding;
 mod health;
 mod large_responses;
 mod receive;
+mod recovery;
 mod reflection;
 mod respond;
 mod router;

@@ -155,20 +155,18 @@ impl RequestGuard {
         outcome
     }
 
-    /// Sheds a request before its message is read, if too many requests are in flight. Returns the error if the request
-    /// is shed. Only then is `span` called, to start the request's tracing span.
-    pub(crate) fn shed_if_full(
+    /// Records a request that is shed before its message is read, and returns its error.
+    pub(crate) fn shed(
         &self,
+        overloaded: Overloaded,
         api: Api,
         op: Op,
         arrived: Monotonic,
-        span: impl FnOnce() -> Option<Box<Span>>,
-    ) -> Option<ApiError> {
-        let overloaded = self.admission.rejection_if_full()?;
+        span: Option<Box<Span>>,
+    ) -> ApiError {
         self.metrics.requests_shed.get(reason(overloaded)).inc();
-        let rejected = Err(overloaded.into());
-        Recorder::begin(self, api, op, arrived, 1, span()).end(&rejected);
-        rejected.err()
+        Recorder::begin(self, api, op, arrived, 1, span).end(&Err(overloaded.into()));
+        overloaded.into()
     }
 
     /// Admits requests, or sheds them.

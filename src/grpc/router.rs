@@ -26,6 +26,7 @@ use super::{
     health::{Health, is_probe},
     large_responses::{hold_room, with_room},
     receive::{Caller, Messages, Received},
+    recovery::Recovery,
     reflection::Reflected,
     respond::{
         EncodedGetResponse, GrpcResponse, refuse, respond, respond_encoded, respond_get,
@@ -54,6 +55,7 @@ pub struct Router {
     /// Time limit for receiving a request message. For services other than `cache.CacheService`, it also limits the
     /// time until the response begins.
     pub(super) message_timeout: Duration,
+    pub(super) recovery: Recovery,
 }
 
 type ResponseFuture = BoxFuture<Result<GrpcResponse, Infallible>>;
@@ -104,7 +106,7 @@ impl Router {
             },
             encoding,
         };
-        let answering = if self.api.guard().refusals.is_delaying() {
+        let answering = if self.api.guard().refusals.is_delaying() || self.recovery.is_on() {
             Box::pin(Arc::clone(self).dispatch_overloaded(parts.uri, call))
         } else {
             self.dispatch_call(parts.uri, call)
@@ -124,29 +126,39 @@ impl Router {
         })
     }
 
-    /// Responds to a call while the node is so overloaded that it delays rejections. Sheds single-key requests before
-    /// it reads their messages and allocates their futures, which leaves more CPU time for the admitted requests.
+    /// Responds to a call while the node is so overloaded that it delays rejections, or recovers from that. Sheds single-key
+    /// requests before it reads their messages and allocates their futures, which leaves more CPU time for the admitted requests.
     async fn dispatch_overloaded(
         self: Arc<Self>,
         uri: http::Uri,
-        call: Call<TimedBody>,
+        mut call: Call<TimedBody>,
     ) -> Result<GrpcResponse, Infallible> {
-        let guard = self.api.guard();
-        let arrived = self.api.now();
-        let shed = key_method(uri.path()).and_then(|(method, op)| {
-            let span = || guard.begin_span(method, op, &call.headers);
-            guard.shed_if_full(Api::Grpc, op, arrived, span)
-        });
-        let Some(error) = shed else {
+        let Some((method, op)) = key_method(uri.path()) else {
             return self.dispatch_call(uri, call).await;
         };
-        let window = self
-            .api
-            .window(arrived, &MetadataMap::from_headers(call.headers));
-        guard
-            .refusals
-            .delay(&*guard.clock, window.map_or(arrived, |it| it.deadline))
-            .await;
+        let (guard, arrived) = (self.api.guard(), self.api.now());
+        let metadata = MetadataMap::from_headers(std::mem::take(&mut call.headers));
+        let deadline = (self.api.window(arrived, &metadata)).map_or(arrived, |it| it.deadline);
+        call.headers = metadata.into_headers();
+        let (lapsed_at, limit) = (
+            guard.coordinator.permits.lapsed_at(),
+            guard.admission.limit(),
+        );
+        let admitted = match self.recovery.places(lapsed_at, limit, arrived) {
+            Some(places) => {
+                let place = places.take(&*guard.clock, deadline.saturating_sub(arrived));
+                let rejection = || guard.admission.rejection_at(Recovery::limit(limit));
+                place.await.map(Some).ok_or_else(rejection)
+            }
+            None => guard.admission.rejection_if_full().map_or(Ok(None), Err),
+        };
+        let overloaded = match admitted {
+            Ok(_place) => return self.dispatch_call(uri, call).await,
+            Err(overloaded) => overloaded,
+        };
+        let span = guard.begin_span(method, op, &call.headers);
+        let error = guard.shed(overloaded, Api::Grpc, op, arrived, span);
+        guard.refusals.delay(&*guard.clock, deadline).await;
         Ok(refuse(error.into()))
     }
 

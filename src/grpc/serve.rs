@@ -14,6 +14,7 @@ use super::{
     health::{Health, Readiness},
     large_responses::CallExecutor,
     receive::Caller,
+    recovery::Recovery,
     reflection::Reflected,
     router::Router,
     services::{OTHER_SERVICES, WITHOUT_REFLECTION},
@@ -87,6 +88,7 @@ pub fn router(
         reflected,
         api: CacheApi::new(guard),
         message_timeout,
+        recovery: Recovery::default(),
     };
     (Arc::new(router), readiness)
 }

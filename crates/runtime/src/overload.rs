@@ -180,20 +180,26 @@ impl Admission {
                 pushback: self.next_pushback(),
             });
         }
-        self.acquire(1)
-            .map_err(|requests_max| Overloaded::Concurrency {
-                requests_max,
-                pushback: self.next_pushback(),
-            })
+        self.acquire(1).map_err(|limit| self.rejection_at(limit))
+    }
+
+    /// The current limit on requests in flight.
+    pub fn limit(&self) -> usize {
+        self.in_flight_max.load(Ordering::Relaxed)
+    }
+
+    /// The error for a request that exceeds this limit on requests in flight.
+    pub fn rejection_at(&self, requests_max: usize) -> Overloaded {
+        Overloaded::Concurrency {
+            requests_max,
+            pushback: self.next_pushback(),
+        }
     }
 
     /// Returns the error for a new request if the limit on requests in flight is reached. Otherwise returns `None`.
     pub fn rejection_if_full(&self) -> Option<Overloaded> {
-        let requests_max = self.in_flight_max.load(Ordering::Relaxed);
-        (self.active() >= requests_max).then(|| Overloaded::Concurrency {
-            requests_max,
-            pushback: self.next_pushback(),
-        })
+        let limit = self.limit();
+        (self.active() >= limit).then(|| self.rejection_at(limit))
     }
 
     /// Admits requests that are executed together. Their single permit counts as `places` requests in flight. Returns
@@ -220,18 +226,15 @@ impl Admission {
         has_waited: bool,
     ) -> Result<Permit<'_>, Overloaded> {
         let admitted = match !has_waited && self.waiters.has_any() && self.spare_places() == 0 {
-            true => Err(self.in_flight_max.load(Ordering::Relaxed)),
+            true => Err(self.limit()),
             false => self.acquire(places),
         };
-        admitted.map_err(|requests_max| Overloaded::Concurrency {
-            requests_max,
-            pushback: self.next_pushback(),
-        })
+        admitted.map_err(|limit| self.rejection_at(limit))
     }
 
     /// Whether a group of this size may wait for its places. A larger one could starve.
     pub fn may_wait_for(&self, places: usize) -> bool {
-        places <= self.in_flight_max.load(Ordering::Relaxed) / 2
+        places <= self.limit() / 2
     }
 
     /// Waits until other requests have freed `places`, in the order of `arrived`. The places are not reserved. The caller
@@ -268,18 +271,18 @@ impl Admission {
     }
 
     fn free_places(&self) -> usize {
-        (self.in_flight_max.load(Ordering::Relaxed)).saturating_sub(self.active())
+        (self.limit()).saturating_sub(self.active())
     }
 
     /// How many requests may start earlier than necessary. They fill at most half of the limit on requests in flight, so
     /// that they cause no rejections.
     pub fn spare_places(&self) -> usize {
-        (self.in_flight_max.load(Ordering::Relaxed) / 2).saturating_sub(self.in_flight())
+        (self.limit() / 2).saturating_sub(self.in_flight())
     }
 
     /// Whether the requests in flight exceed 1 / `UNSHED_FRACTION` of the current limit. Background work then pauses.
     pub fn has_backlog(&self) -> bool {
-        self.in_flight() > self.in_flight_max.load(Ordering::Relaxed) / UNSHED_FRACTION
+        self.in_flight() > self.limit() / UNSHED_FRACTION
     }
 
     fn is_lightly_loaded(&self) -> bool {
@@ -291,7 +294,7 @@ impl Admission {
     /// # Errors
     /// The current limit, if it would be exceeded.
     fn acquire(&self, more: usize) -> Result<Permit<'_>, usize> {
-        let requests_max = self.in_flight_max.load(Ordering::Relaxed);
+        let requests_max = self.limit();
         let limit = requests_max + self.waiting.load(Ordering::Relaxed);
         let with_more = |in_flight| Some(in_flight + more).filter(|all| *all <= limit);
         self.in_flight

@@ -11,7 +11,13 @@ mod confirming;
 mod informing;
 mod renewal;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use futures_util::future::join4;
 use shard_cache_membership::identity::NodeId;
@@ -35,6 +41,8 @@ const ROUND_TRIP_MAX: Duration = Duration::from_millis(60);
 pub struct PermitCoordinator {
     context: Arc<CoordinatorContext>,
     reads: Arc<ReadCoordinator>,
+    /// See [`Self::lapsed_at`]. In milliseconds, or 0.
+    lapsed_millis: AtomicU64,
 }
 
 impl PermitCoordinator {
@@ -42,6 +50,7 @@ impl PermitCoordinator {
         Self {
             context: Arc::clone(context),
             reads: Arc::clone(reads),
+            lapsed_millis: AtomicU64::new(0),
         }
     }
 
@@ -125,6 +134,18 @@ impl PermitCoordinator {
     #[must_use]
     pub fn is_reader(&self) -> bool {
         self.context.reader.is_reading()
+    }
+
+    /// When this node has last lost all its permits because no renewal arrived in time.
+    #[must_use]
+    pub fn lapsed_at(&self) -> Option<Monotonic> {
+        let millis = self.lapsed_millis.load(Relaxed);
+        (millis > 0).then(|| Monotonic::from_millis(millis))
+    }
+
+    fn note_lapse(&self) {
+        let now = self.context.clock.monotonic();
+        self.lapsed_millis.store(now.as_millis() as u64, Relaxed);
     }
 
     fn are_permits_supported(&self) -> bool {

@@ -98,6 +98,9 @@ impl PermitCoordinator {
             let now = context.clock.boottime();
             if terms.permits.expire(now) {
                 self.publish(terms);
+                if terms.readable.is_none() {
+                    self.note_lapse();
+                }
             }
             if now >= next_round {
                 if !self.has_demand(demand) {
