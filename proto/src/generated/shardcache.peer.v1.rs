@@ -1849,9 +1849,9 @@ pub mod survey_request {
         pub millis: u32,
         #[prost(enumeration = "database_lease::Step", tag = "4")]
         pub step: i32,
-        /// A glob-style pattern for the names of the keys.
-        #[prost(bytes = "bytes", tag = "5")]
-        pub pattern: ::prost::bytes::Bytes,
+        /// Glob-style patterns for the names of the keys. A renewal can add databases and patterns.
+        #[prost(bytes = "bytes", repeated, tag = "5")]
+        pub patterns: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
         /// Whether the receiver refuses the changes of other clients.
         #[prost(bool, tag = "6")]
         pub is_blocking: bool,

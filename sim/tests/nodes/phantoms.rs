@@ -20,31 +20,46 @@ fn send(cluster: &RedisCluster, node: u16, commands: &str) -> Receiver<String> {
 }
 
 /// A client of node 0 sends `first`, and one of node 1 sends `second` after various delays. Each changes a key that the other reads.
-/// The reply that comes with the commands shows that they have missed this change, which at most one of them may do.
+/// The second part of each pair is the reply that shows a missed change. At most one client may get it.
+fn race(
+    cluster: &RedisCluster,
+    stall: Duration,
+    setup: &str,
+    first: (&str, &str),
+    second: (&str, &str),
+) {
+    let (size, mut outcomes) = (cluster.nodes.len(), Vec::new());
+    for delay in (0..32).map(|it| ROUND_TRIP * it / 2) {
+        send(cluster, 2, setup);
+        run_for(&cluster.world, Duration::from_millis(300));
+        let early = send(cluster, 0, first.0);
+        run_for(&cluster.world, delay);
+        if !stall.is_zero() {
+            cluster.world.pause(HostId(0), stall);
+            run_for(&cluster.world, stall / 2);
+        }
+        let late = send(cluster, 1, second.0);
+        run_for(&cluster.world, stall * 3 + Duration::from_millis(500));
+        let replies = [early, late].map(|it| it.try_recv().unwrap());
+        assert!(!replies.iter().any(|it| it.starts_with('-')), "{replies:?}");
+        let outcome = [replies[0] == first.1, replies[1] == second.1];
+        assert_ne!(outcome, [true; 2], "{size} nodes, {delay:?}, {stall:?}");
+        outcomes.push(outcome);
+    }
+    let has_both_orders = outcomes.contains(&[true, false]) && outcomes.contains(&[false, true]);
+    assert!(has_both_orders, "{size} nodes, {stall:?}: {outcomes:?}");
+}
+
+/// Runs [`race`] on three and five nodes, and with a stall of node 0.
 fn assert_one_sees_the_other(setup: &str, first: (&str, &str), second: (&str, &str)) {
     for (size, stall) in [(3, Duration::ZERO), (5, Duration::ZERO), (3, STALL)] {
-        let cluster = RedisCluster::new(size, ROUND_TRIP);
-        let mut outcomes = Vec::new();
-        for delay in (0..32).map(|it| ROUND_TRIP * it / 2) {
-            send(&cluster, 2, setup);
-            run_for(&cluster.world, Duration::from_millis(300));
-            let early = send(&cluster, 0, first.0);
-            run_for(&cluster.world, delay);
-            if !stall.is_zero() {
-                cluster.world.pause(HostId(0), stall);
-                run_for(&cluster.world, stall / 2);
-            }
-            let late = send(&cluster, 1, second.0);
-            run_for(&cluster.world, stall * 3 + Duration::from_millis(500));
-            let replies = [early, late].map(|it| it.try_recv().unwrap());
-            assert!(!replies.iter().any(|it| it.starts_with('-')), "{replies:?}");
-            let outcome = [replies[0] == first.1, replies[1] == second.1];
-            assert_ne!(outcome, [true; 2], "{size} nodes, {delay:?}, {stall:?}");
-            outcomes.push(outcome);
-        }
-        let has_both_orders =
-            outcomes.contains(&[true, false]) && outcomes.contains(&[false, true]);
-        assert!(has_both_orders, "{size} nodes, {stall:?}: {outcomes:?}");
+        race(
+            &RedisCluster::new(size, ROUND_TRIP),
+            stall,
+            setup,
+            first,
+            second,
+        );
     }
 }
 
@@ -64,6 +79,22 @@ fn a_script_that_counts_a_key_precedes_the_transaction_that_deletes_it() {
     let script = lock_if("redis.call('DBSIZE')==2");
     let second = ("DEL a b; EXISTS writer", ":0");
     assert_one_sees_the_other("DEL writer; MSET a 1 b 1", (&script, ":1"), second);
+}
+
+#[test]
+fn a_script_counts_a_small_database_exactly_beside_one_that_evicts() {
+    let cluster = RedisCluster::with(3, ROUND_TRIP, |_, config| {
+        config.server.cache.capacity = 18_000;
+    });
+    for thousand in 0..20 {
+        let pairs = (0..1000).map(|it| format!(" page{thousand}.{it} 1"));
+        let fill = format!("MSET{}", String::from_iter(pairs));
+        assert_eq!(cluster.execute(0, &fill).0, "+OK");
+    }
+    let script = format!("SELECT 1; {}", lock_if("redis.call('DBSIZE')==0"));
+    let second = ("SELECT 1; SET a 1; EXISTS writer", ":0");
+    let setup = "SELECT 1; DEL writer a";
+    race(&cluster, Duration::ZERO, setup, (&script, ":1"), second);
 }
 
 #[test]
@@ -91,7 +122,7 @@ fn a_script_that_clears_a_group_leaves_no_key_that_depends_on_a_cleared_one() {
     assert_one_sees_the_other("DEL user:session; SET user 1", (clear, ":1"), (add, ":1"));
 }
 
-/// Repeats commands for 3 s, with a new number for each `#`. The result is the longest time that they took.
+/// Repeats commands for 3 s, with a new number for each `%`. The result is the longest time that they took.
 fn repeat(cluster: &RedisCluster, node: u16, commands: &'static str) -> Receiver<Duration> {
     let world = cluster.world.clone();
     cluster.spawn(node, |mut client| async move {
@@ -99,7 +130,7 @@ fn repeat(cluster: &RedisCluster, node: u16, commands: &'static str) -> Receiver
         while let began = world.now()
             && began < until
         {
-            let numbered = commands.replace('#', &format!("{node}.{began}"));
+            let numbered = commands.replace('%', &format!("{node}.{began}"));
             let reply = execute(&mut client, &numbered).await;
             assert!(!reply.starts_with('-'), "{commands}: {reply}");
             longest = longest.max(world.now() - began);
@@ -114,6 +145,7 @@ fn scanning_writers_complete_beside_constant_writes_and_block_only_matching_keys
     let scanners = [
         "EVAL for\t_,key\tin\tipairs(redis.call('KEYS','*page'))do\tredis.call('DEL',key)end 0",
         "MULTI; INCR generation; KEYS *page; EXEC",
+        "EVAL if(#redis.call('KEYS','*page')>0)then\tredis.call('SET','n',#redis.call('KEYS','*cart'))end 0",
     ];
     for (size, capacity) in [(3, 100_000), (5, 100_000), (3, 150)] {
         let cluster = RedisCluster::with(size, ROUND_TRIP, |index, config| {
@@ -121,14 +153,14 @@ fn scanning_writers_complete_beside_constant_writes_and_block_only_matching_keys
         });
         for scanner in scanners {
             let matching = [
-                (0, "SET #page 1"),
-                (1, "MSET a#page 1 b#page 1; DEL a#page b#page"),
+                (0, "SET %page 1"),
+                (1, "MSET a%page 1 b%page 1; DEL a%page b%page"),
                 (2, "RPUSH queuepage 1; LPOP queuepage"),
-                (1, "SET #page 1; GET #page"),
+                (1, "SET %page 1; GET %page"),
                 (0, scanner),
             ];
             let matching = matching.map(|(node, commands)| repeat(&cluster, node, commands));
-            let other = repeat(&cluster, 2, "SET #other 1");
+            let other = repeat(&cluster, 2, "SET %other 1");
             run_for(&cluster.world, Duration::from_secs(6));
             let longest = matching.map(|it| it.try_recv().unwrap());
             let context = format!("{size} nodes, {capacity} keys, {scanner}: {longest:?}");

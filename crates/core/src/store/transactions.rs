@@ -78,13 +78,7 @@ impl Store {
     ) -> Option<Vec<u64>> {
         let (mut places, mut has_ended) = (Vec::new(), false);
         for shard in &self.shards {
-            let mut shard = lock(shard);
-            match step {
-                LeaseStep::Begin => shard.begin_database_lease(lease, now_millis),
-                LeaseStep::Renew => {}
-                LeaseStep::End => shard.leases.databases.end(lease.holder),
-            }
-            match shard.leases.databases.renew(lease, now_millis) {
+            match lock(shard).use_database_lease(lease, step, now_millis) {
                 Some(phantoms) => places.extend(phantoms.iter().map(|it| it.0)),
                 None => has_ended = true,
             }

@@ -358,13 +358,13 @@ impl<'a> DistributedTransaction<'a> {
     pub const fn database_lease(
         &self,
         databases: Vec<Database>,
-        pattern: Pattern,
+        patterns: Vec<Pattern>,
         is_blocking: bool,
     ) -> DatabaseLease {
         DatabaseLease {
             holder: self.id(),
             databases,
-            pattern,
+            patterns,
             is_blocking,
             millis: self.lease.holder.millis,
         }

@@ -102,11 +102,10 @@ impl Keyspace {
         Ok(keys)
     }
 
-    /// Whether this node has evicted entries, and still has more than `keys`. A count then lists most of them.
+    /// Whether this node evicts, and has more than `keys` keys of a database. A count then lists most of them.
     #[must_use]
-    pub fn evicts_beyond(&self, keys: usize) -> bool {
-        let stats = self.context.store.stats();
-        stats.entries > keys && stats.evictions_capacity + stats.evictions_memory > 0
+    pub fn evicts_beyond(&self, database: Database, keys: usize) -> bool {
+        (self.context.store).evicts_beyond(database, keys, self.coordinator.now_millis())
     }
 
     /// Asks the owners for their counts. Writes in flight cause short disputes, so a large count asks about the disputed

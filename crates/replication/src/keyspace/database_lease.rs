@@ -57,7 +57,7 @@ impl Keyspace {
             members,
             _renewals: renewals,
         };
-        leased.begin().await?;
+        leased.confirm_members(LeaseStep::Begin).await?;
         Ok(Some(leased))
     }
 
@@ -115,18 +115,22 @@ impl LeasedDatabases {
         self.lease.is_blocking.then_some(&self.lease)
     }
 
-    /// Replaces the lease by another one of the same holder, and forgets its phantoms.
+    /// Sends a lease of the same holder that covers at least the same keys. [`LeaseStep::Begin`] forgets the phantoms.
     ///
     /// # Errors
-    /// As for [`Keyspace::lease_databases`].
-    pub async fn replace(&mut self, lease: DatabaseLease) -> Result<(), Unavailable> {
+    /// As for [`Keyspace::lease_databases`]. A renewal also fails if too many members have ended the lease.
+    pub async fn replace(
+        &mut self,
+        lease: DatabaseLease,
+        step: LeaseStep,
+    ) -> Result<(), Unavailable> {
         self.lease = lease;
-        self.begin().await
+        self.confirm_members(step).await
     }
 
-    /// A member that does not answer no longer counts, because a late request would make it forget phantoms.
-    async fn begin(&mut self) -> Result<(), Unavailable> {
-        self.members = Vec::from_iter(self.ask(LeaseStep::Begin).await?.into_keys());
+    /// A member that does not answer no longer counts, because it could miss or forget phantoms.
+    async fn confirm_members(&mut self, step: LeaseStep) -> Result<(), Unavailable> {
+        self.members = Vec::from_iter(self.ask(step).await?.into_keys());
         Ok(())
     }
 

@@ -87,7 +87,7 @@ pub fn encode(survey: &Survey) -> peer::SurveyRequest {
             Some(WireSubject::DatabaseLease(survey_request::DatabaseLease {
                 holder: Some(encode_ballot(lease.holder)),
                 databases: Vec::from_iter(lease.databases.iter().map(|it| it.number().into())),
-                pattern: lease.pattern.0.clone(),
+                patterns: Vec::from_iter(lease.patterns.iter().map(|it| it.0.clone())),
                 is_blocking: lease.is_blocking,
                 millis: lease.millis,
                 step: match step {
@@ -166,7 +166,7 @@ pub fn decode(request: peer::SurveyRequest) -> Result<Survey, Malformed> {
                     holder: decode_ballot(lease.holder.unwrap_or_default()),
                     databases: (lease.databases.iter().copied().map(database))
                         .collect::<Result<_, _>>()?,
-                    pattern: Pattern(lease.pattern.clone()),
+                    patterns: Vec::from_iter(lease.patterns.iter().cloned().map(Pattern)),
                     is_blocking: lease.is_blocking,
                     millis: lease.millis,
                 },

@@ -7,11 +7,13 @@ use bytes::Bytes;
 use crate::{key::Database, pattern::Pattern, resp::commands::command::Question};
 
 const ALL_KEYS: Pattern = Pattern(Bytes::from_static(b"*"));
+/// Owners match each written key against the patterns. More of them are replaced by their common prefix.
+const PATTERNS_MAX: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Scope {
     databases: BTreeSet<Database>,
-    pattern: Option<Pattern>,
+    patterns: Vec<Pattern>,
 }
 
 impl Scope {
@@ -22,17 +24,21 @@ impl Scope {
             Question::Scan(options) => options.pattern.clone(),
             _ => None,
         };
-        let asked = asked.unwrap_or(ALL_KEYS);
-        let pattern = Some(union(self.pattern.as_ref().unwrap_or(&asked), &asked));
-        let is_wider = pattern != self.pattern;
-        self.pattern = pattern;
-        self.databases.insert(database) || is_wider
+        let mut asked = asked.unwrap_or(ALL_KEYS);
+        let is_new = !self.patterns.iter().any(|it| union(it, &asked) == *it);
+        if is_new {
+            if self.patterns.len() == PATTERNS_MAX {
+                asked = (self.patterns.drain(..)).fold(asked, |all, it| union(&all, &it));
+            }
+            self.patterns.push(asked);
+        }
+        self.databases.insert(database) || is_new
     }
 
     /// `None` if the scope is empty.
-    pub(super) fn parts(&self) -> Option<(Vec<Database>, Pattern)> {
+    pub(super) fn parts(&self) -> Option<(Vec<Database>, Vec<Pattern>)> {
         let databases = Vec::from_iter(self.databases.iter().copied());
-        Some((databases, self.pattern.clone()?))
+        (!databases.is_empty()).then(|| (databases, self.patterns.clone()))
     }
 }
 
@@ -50,23 +56,32 @@ fn union(first: &Pattern, second: &Pattern) -> Pattern {
 mod tests {
     use super::*;
 
+    fn add(scope: &mut Scope, pattern: &str) -> bool {
+        let question = Question::Keys(Pattern(pattern.to_owned().into()));
+        scope.add(Database::new(0).unwrap(), &question)
+    }
+
     #[test]
     fn a_scope_grows_only_if_it_lacks_keys_of_a_question() {
-        let (mut scope, database) = (Scope::default(), Database::new(0).unwrap());
-        for (asked, has_grown, expected) in [
-            ("page:*:1", true, "page:*:1"),
-            ("page:*:1", false, "page:*:1"),
-            ("page:*:2", true, "page:*"),
-            (r"page\:1", true, "page*"),
-            ("page:[12]", false, "page*"),
-            ("pa?e", true, "pa*"),
-            ("*a", true, "*"),
-            ("", false, "*"),
-        ] {
-            let question = Question::Keys(Pattern(asked.to_owned().into()));
-            assert_eq!(scope.add(database, &question), has_grown, "{asked}");
-            assert_eq!(scope.parts().unwrap().1.0, expected);
-        }
+        let mut scope = Scope::default();
+        let asked = [
+            "*:cart",
+            "*:cart",
+            "page:*",
+            "page:[12]",
+            r"page\*",
+            "*",
+            "",
+        ];
+        let has_grown = asked.map(|it| add(&mut scope, it));
+        assert_eq!(has_grown, [true, false, true, false, true, true, false]);
         assert!(scope.add(Database::new(1).unwrap(), &Question::Count));
+    }
+
+    #[test]
+    fn many_patterns_become_their_common_prefix() {
+        let mut scope = Scope::default();
+        assert!((0..=PATTERNS_MAX).all(|it| add(&mut scope, &format!("page:?:{it}"))));
+        assert_eq!(scope.parts().unwrap().1, [Pattern("page:*".into())]);
     }
 }

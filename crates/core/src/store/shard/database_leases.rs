@@ -1,4 +1,4 @@
-//! Database leases. A transaction with a command on all keys leases the keys that match a pattern, whether they exist or not.
+//! Database leases. A transaction with a command on all keys leases the keys that match its patterns, whether they exist or not.
 //!
 //! The shard notes the *phantoms*: the keys that get a record or a lock during the lease. A *blocking* lease also refuses the
 //! writes of other clients. Like the lease of a key, it can expire, and it does not stop hints, repairs or updates that have their
@@ -28,7 +28,7 @@ pub struct DatabaseLease {
     /// The [id](super::Holder::id) of the attempt.
     pub holder: Version,
     pub databases: Vec<Database>,
-    pub pattern: Pattern,
+    pub patterns: Vec<Pattern>,
     pub is_blocking: bool,
     /// How long a blocking lease keeps other clients out after its last renewal, in milliseconds.
     pub millis: u32,
@@ -37,9 +37,9 @@ pub struct DatabaseLease {
 /// What the holder asks of each node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum LeaseStep {
-    /// Replaces the holder's lease, if it has one. The first phantoms are the locked keys.
+    /// Replaces the holder's lease, if it has one.
     Begin,
-    /// Can also turn the lease into a blocking one.
+    /// Can also add databases and patterns, and turn the lease into a blocking one.
     Renew,
     End,
 }
@@ -49,7 +49,7 @@ impl DatabaseLease {
         let (database, name) = Database::of_stored(key);
         !Database::is_internal(key)
             && self.databases.contains(&database)
-            && self.pattern.matches(name)
+            && self.patterns.iter().any(|it| it.matches(name))
     }
 
     fn end_millis(&self, now_millis: u64) -> u64 {
@@ -75,12 +75,7 @@ impl DatabaseLeases {
         self.0.is_empty()
     }
 
-    pub(super) fn begin(
-        &mut self,
-        lease: &DatabaseLease,
-        phantoms: BTreeSet<Position>,
-        now_millis: u64,
-    ) {
+    fn begin(&mut self, lease: &DatabaseLease, now_millis: u64) {
         self.end(lease.holder);
         if self.0.len() >= DATABASES.into() {
             self.0.remove(0);
@@ -88,23 +83,11 @@ impl DatabaseLeases {
         self.0.push(Granted {
             lease: lease.clone(),
             until_millis: lease.end_millis(now_millis),
-            phantoms,
+            phantoms: BTreeSet::new(),
         });
     }
 
-    /// Returns the phantoms, or `None` if the lease has ended. An expired lease has not ended yet.
-    pub(in crate::store) fn renew(
-        &mut self,
-        lease: &DatabaseLease,
-        now_millis: u64,
-    ) -> Option<&BTreeSet<Position>> {
-        let granted = (self.0.iter_mut()).find(|it| it.lease.holder == lease.holder)?;
-        granted.lease.is_blocking |= lease.is_blocking;
-        granted.until_millis = granted.lease.end_millis(now_millis);
-        Some(&granted.phantoms)
-    }
-
-    pub(in crate::store) fn end(&mut self, holder: Version) {
+    fn end(&mut self, holder: Version) {
         self.0.retain(|it| it.lease.holder != holder);
     }
 
@@ -116,7 +99,7 @@ impl DatabaseLeases {
         self.0.iter().rfind(applies).map(|it| it.lease.holder)
     }
 
-    /// Notes that a key gets a record or a lock. It is no phantom for `key_holder`, which has the lease of the key.
+    /// Notes that a key gets a record or a lock. It is not a phantom for `key_holder`, which has the lease of the key.
     pub(super) fn note(&mut self, probe: &Probe<'_>, key_holder: Option<Version>) {
         self.0.retain_mut(|it| {
             if it.lease.covers(probe.bytes) && key_holder != Some(it.lease.holder) {
@@ -142,15 +125,36 @@ impl DatabaseLeases {
 }
 
 impl Shard {
-    /// A transaction with a lock may already have taken effect, although scans and counts do not show that yet.
-    pub(in crate::store) fn begin_database_lease(
+    /// Returns the phantoms, or `None` if the lease has ended. An expired lease has not ended yet.
+    pub(in crate::store) fn use_database_lease(
         &mut self,
         lease: &DatabaseLease,
+        step: LeaseStep,
         now_millis: u64,
-    ) {
-        let locked = self.promises.locked();
-        let covered = locked.filter(|(_, key)| lease.covers(key.bytes()));
-        let phantoms = covered.map(|(position, _)| position).collect();
-        self.leases.databases.begin(lease, phantoms, now_millis);
+    ) -> Option<&BTreeSet<Position>> {
+        let leases = &mut self.leases.databases;
+        match step {
+            LeaseStep::Begin => leases.begin(lease, now_millis),
+            LeaseStep::Renew => {}
+            LeaseStep::End => leases.end(lease.holder),
+        }
+        let granted = (leases.0.iter_mut()).find(|it| it.lease.holder == lease.holder)?;
+        granted.lease.is_blocking |= lease.is_blocking;
+        granted.until_millis = granted.lease.end_millis(now_millis);
+        let added = add_missing(&mut granted.lease.databases, &lease.databases)
+            + add_missing(&mut granted.lease.patterns, &lease.patterns);
+        if added > 0 || step == LeaseStep::Begin {
+            // A transaction with a lock may already have taken effect, although scans and counts do not show that yet.
+            let locked = (self.promises.locked()).filter(|(_, key)| lease.covers(key.bytes()));
+            granted.phantoms.extend(locked.map(|it| it.0));
+        }
+        Some(&granted.phantoms)
     }
+}
+
+/// Returns the number of added items.
+fn add_missing<T: Clone + PartialEq>(items: &mut Vec<T>, more: &[T]) -> usize {
+    let missing = Vec::from_iter(more.iter().filter(|it| !items.contains(it)).cloned());
+    items.extend_from_slice(&missing);
+    missing.len()
 }

@@ -14,12 +14,12 @@ use crate::{
     key::{Database, Key},
     keyspace::LeasedDatabases,
     resp::{commands::command::Question, execute::scripts::TransactionState},
-    store::DatabaseLease,
+    store::{DatabaseLease, LeaseStep},
 };
 
-/// An attempt asks its questions again at most this often because of phantoms. It then ends with a conflict.
+/// An attempt asks its questions again at most this many times because of phantoms. It then ends with a conflict.
 const REPEATS_MAX: u32 = 3;
-/// Before it asks again, it checks this often whether the writes in progress have ended.
+/// Before it asks again, it checks up to this many times whether the writes in progress have ended.
 const DRAIN_CHECKS_MAX: u32 = 8;
 
 impl GroupAttempt<'_> {
@@ -33,12 +33,12 @@ impl GroupAttempt<'_> {
         if !self.plan.is_leasing || !self.group.may_write() {
             return false;
         }
-        // Evictions change such a count at any time, and it would block all writes for as long as a full scan takes.
-        let is_large = || (route.guard.keyspace).evicts_beyond(route.port.key_budget.keys_max());
+        let keys_max = route.port.key_budget.keys_max();
         for (database, question) in asked {
-            if !(matches!(question, Question::Count) && is_large()) {
-                has_grown |= self.scope.add(database, question);
-            }
+            // Evictions change such a count at any time, and it would block all writes for as long as a full scan takes.
+            let is_large_count = matches!(question, Question::Count)
+                && route.guard.keyspace.evicts_beyond(database, keys_max);
+            has_grown |= !is_large_count && self.scope.add(database, question);
         }
         has_grown
     }
@@ -52,7 +52,7 @@ impl GroupAttempt<'_> {
         self.lease_scope().await
     }
 
-    /// Extends the lease to the missing questions of the last run. If that replaces a lease, the earlier replies are void.
+    /// Extends the lease to the missing questions of the last run. If the lease has ended, the earlier replies are void.
     pub(super) async fn lease_for_run(
         &mut self,
         state: &mut TransactionState,
@@ -60,9 +60,14 @@ impl GroupAttempt<'_> {
         if !self.widen_scope(state.answers.missing_on_all_keys()) {
             return Ok(());
         }
-        match self.databases {
-            Some(_) => self.ask_again(state).await,
-            None => self.lease_scope().await,
+        let (Some(mut leased), Some(lease)) = (self.databases.take(), self.scope_lease()) else {
+            return self.lease_scope().await;
+        };
+        let renewed = self.renewing(leased.replace(lease, LeaseStep::Renew)).await;
+        self.databases = Some(leased);
+        match renewed {
+            Ok(()) => Ok(()),
+            Err(_) => self.ask_again(state).await,
         }
     }
 
@@ -72,17 +77,21 @@ impl GroupAttempt<'_> {
         self.load_all_keys(state).await
     }
 
+    fn scope_lease(&self) -> Option<DatabaseLease> {
+        let (databases, patterns) = self.scope.parts()?;
+        let is_blocking = self.plan.has_phantoms || self.group.first().has_flush();
+        Some((self.transaction).database_lease(databases, patterns, is_blocking))
+    }
+
     async fn lease_scope(&mut self) -> Result<(), Unfinished> {
-        let Some((databases, pattern)) = self.scope.parts() else {
+        let Some(lease) = self.scope_lease() else {
             return Ok(());
         };
         let (guard, has_phantoms) = (&self.requests.route.guard, self.plan.has_phantoms);
-        let is_blocking = has_phantoms || self.group.first().has_flush();
-        let lease = (self.transaction).database_lease(databases, pattern, is_blocking);
         let mut leased = self.databases.take();
         let leasing = async {
             if let Some(leased) = &mut leased {
-                leased.replace(lease.clone()).await?;
+                leased.replace(lease.clone(), LeaseStep::Begin).await?;
             } else {
                 let timeout = guard.limits.request_timeout;
                 let granted = guard.keyspace.lease_databases(lease.clone(), timeout);
@@ -93,7 +102,7 @@ impl GroupAttempt<'_> {
                     if leased.confirm(&[]).await {
                         break;
                     }
-                    leased.replace(lease.clone()).await?;
+                    leased.replace(lease.clone(), LeaseStep::Begin).await?;
                 }
             }
             Ok::<_, Unavailable>(leased)
@@ -110,10 +119,11 @@ impl GroupAttempt<'_> {
         repeats: u32,
     ) -> Result<bool, Unfinished> {
         let (transaction, workspace) = (self.group.first(), &state.workspace);
-        // A script with more changes than a transaction can have deletes its keys in parts.
-        let atomic_changes = 1..=self.requests.route.port.key_budget.keys_max();
-        let needs_lease = transaction.has_flush()
-            || atomic_changes.contains(&workspace.all_changed_keys().count());
+        let changes = workspace.all_changed_keys().count();
+        let is_deleted = |key| workspace.changed_entry(key).is_some_and(|it| !it.exists());
+        let deletes_in_parts = changes > self.requests.route.port.key_budget.keys_max()
+            && workspace.all_changed_keys().all(is_deleted);
+        let needs_lease = transaction.has_flush() || changes > 0 && !deletes_in_parts;
         let Some(mut leased) = self.databases.take().filter(|_| needs_lease) else {
             return Ok(true);
         };
@@ -142,17 +152,22 @@ impl GroupAttempt<'_> {
     ) -> Result<(), Unfinished> {
         let checked = keys.iter().filter(|it| it.dependency != Dependency::None);
         let checked = Vec::from_iter(checked.map(|it| it.key.clone()));
+        let has_phantoms = &mut self.plan.has_phantoms;
         // The single-owner path stores no intents, so it also works in a full cache.
         let result = if !databases.is_local() {
             // The lease ends with the condition. Resolving can wait for another transaction, which the lease would block.
-            let condition = async move { databases.confirm(&checked).await }.boxed();
-            self.transaction.commit(keys, Some(condition)).await
+            let condition = async move {
+                let is_confirmed = databases.confirm(&checked).await;
+                *has_phantoms |= !is_confirmed;
+                is_confirmed
+            };
+            self.transaction.commit(keys, Some(condition.boxed())).await
         } else if databases.confirm(&checked).await {
             self.transaction.commit(keys, None).await
         } else {
+            *has_phantoms = true;
             Err(Setback::Conflict)
         };
-        self.plan.has_phantoms |= result == Err(Setback::Conflict);
         Ok(result?)
     }
 }
