@@ -3,7 +3,7 @@
 //! A request must use gRPC over `POST`, with a supported compression and a limited amount of metadata. A wrong content
 //! type or HTTP method is also reported in the HTTP status, so that clients that do not use gRPC see the error.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http::{
@@ -99,6 +99,13 @@ pub(super) struct Call<B> {
 }
 
 impl<B: Body<Data = Bytes, Error = Status> + Unpin> Call<B> {
+    /// Replaces the client's timeout.
+    pub(super) fn set_timeout(&mut self, timeout: Duration) {
+        let mut request = tonic::Request::new(());
+        request.set_timeout(timeout);
+        self.headers.extend(request.into_parts().0.into_headers());
+    }
+
     pub(super) fn messages(self, bound: MessageLimit) -> Messages<B> {
         Messages::new(self.body, self.encoding, bound, self.caller)
     }

@@ -37,6 +37,7 @@ use crate::{
     clock::BoxFuture,
     frontend::{
         admin::AdminActions,
+        deadline::grpc_timeout,
         limits::{Limits, MessageLimit},
         status::ApiError,
         transit::SMALL_BYTES,
@@ -106,7 +107,7 @@ impl Router {
             },
             encoding,
         };
-        let answering = if self.api.guard().refusals.is_delaying() || self.recovery.is_on() {
+        let answering = if self.api.guard().refusals.is_delaying() || self.recovery.is_active() {
             Box::pin(Arc::clone(self).dispatch_overloaded(parts.uri, call))
         } else {
             self.dispatch_call(parts.uri, call)
@@ -139,26 +140,30 @@ impl Router {
         let (guard, arrived) = (self.api.guard(), self.api.now());
         let metadata = MetadataMap::from_headers(std::mem::take(&mut call.headers));
         let deadline = (self.api.window(arrived, &metadata)).map_or(arrived, |it| it.deadline);
+        let timeout = grpc_timeout(&metadata).ok().flatten();
         call.headers = metadata.into_headers();
-        let (lapsed_at, limit) = (
-            guard.coordinator.permits.lapsed_at(),
-            guard.admission.limit(),
-        );
-        let admitted = match self.recovery.places(lapsed_at, limit, arrived) {
-            Some(places) => {
-                let place = places.take(&*guard.clock, deadline.saturating_sub(arrived));
-                let rejection = || guard.admission.rejection_at(Recovery::limit(limit));
-                place.await.map(Some).ok_or_else(rejection)
+        let (admission, clock) = (&guard.admission, &*guard.clock);
+        let lapsed_at = guard.coordinator.permits.lapsed_at();
+        let overloaded = match self.recovery.window(lapsed_at, admission.limit(), arrived) {
+            Some(window) => {
+                let turn = window.enter(clock, deadline.saturating_sub(arrived)).await;
+                if let Some(timeout) = timeout {
+                    call.set_timeout((arrived + timeout).saturating_sub(clock.monotonic()));
+                }
+                if let Some(turn) = turn {
+                    return turn.run(clock, self.dispatch_call(uri, call)).await;
+                }
+                // If the calls in the window only wait, a further one does no harm.
+                (admission.active() > window.size / 2).then(|| admission.rejection_at(window.size))
             }
-            None => guard.admission.rejection_if_full().map_or(Ok(None), Err),
+            None => admission.rejection_if_full(),
         };
-        let overloaded = match admitted {
-            Ok(_place) => return self.dispatch_call(uri, call).await,
-            Err(overloaded) => overloaded,
+        let Some(overloaded) = overloaded else {
+            return self.dispatch_call(uri, call).await;
         };
         let span = guard.begin_span(method, op, &call.headers);
         let error = guard.shed(overloaded, Api::Grpc, op, arrived, span);
-        guard.refusals.delay(&*guard.clock, deadline).await;
+        guard.refusals.delay(clock, deadline).await;
         Ok(refuse(error.into()))
     }
 

@@ -265,7 +265,7 @@ impl Admission {
     }
 
     /// The requests in flight that count towards the limit.
-    fn active(&self) -> usize {
+    pub fn active(&self) -> usize {
         self.in_flight()
             .saturating_sub(self.waiting.load(Ordering::Relaxed))
     }
