@@ -52,7 +52,7 @@ version: sync
 receipts: version
 slot_set: key
 intent: key patch tree value version
-store: collections envelope intent key planted receipts slot_set sync tree value version
+store: collections envelope intent key pattern planted receipts slot_set sync tree value version
 permits: key slot_set time version
 ring: key owner_set protocol slot_set time version
 update: collections envelope store tree value version
