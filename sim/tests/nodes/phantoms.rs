@@ -82,18 +82,24 @@ fn a_script_that_counts_a_key_precedes_the_transaction_that_deletes_it() {
 }
 
 #[test]
-fn a_script_counts_a_small_database_exactly_beside_one_that_evicts() {
+fn a_script_misses_no_write_when_it_counts_a_large_database_that_has_evicted() {
     let cluster = RedisCluster::with(3, ROUND_TRIP, |_, config| {
         config.server.cache.capacity = 18_000;
     });
+    let batch = |command: &str, thousand: u32, value: &str| {
+        let arguments = (0..1000).map(|it| format!(" page{thousand}.{it}{value}"));
+        cluster.execute(0, &format!("{command}{}", String::from_iter(arguments)))
+    };
     for thousand in 0..20 {
-        let pairs = (0..1000).map(|it| format!(" page{thousand}.{it} 1"));
-        let fill = format!("MSET{}", String::from_iter(pairs));
-        assert_eq!(cluster.execute(0, &fill).0, "+OK");
+        assert_eq!(batch("MSET", thousand, " 1").0, "+OK");
     }
-    let script = format!("SELECT 1; {}", lock_if("redis.call('DBSIZE')==0"));
-    let second = ("SELECT 1; SET a 1; EXISTS writer", ":0");
-    let setup = "SELECT 1; DEL writer a";
+    // The free room keeps the race's keys from evicting others.
+    batch("DEL", 19, "");
+    let count: u32 = cluster.execute(0, "DBSIZE").0[1..].parse().unwrap();
+    assert!((16_500..18_000).contains(&count), "{count}");
+    let script = lock_if(&format!("redis.call('DBSIZE')=={count}"));
+    let second = ("SET a 1; EXISTS writer", ":0");
+    let setup = "DEL writer a";
     race(&cluster, Duration::ZERO, setup, (&script, ":1"), second);
 }
 

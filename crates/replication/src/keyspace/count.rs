@@ -102,12 +102,6 @@ impl Keyspace {
         Ok(keys)
     }
 
-    /// Whether this node evicts, and has more than `keys` keys of a database. A count then lists most of them.
-    #[must_use]
-    pub fn evicts_beyond(&self, database: Database, keys: usize) -> bool {
-        (self.context.store).evicts_beyond(database, keys, self.coordinator.now_millis())
-    }
-
     /// Asks the owners for their counts. Writes in flight cause short disputes, so a large count asks about the disputed
     /// slots again for as long as each query halves their number.
     async fn compare_counts(

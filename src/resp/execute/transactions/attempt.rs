@@ -332,9 +332,11 @@ impl<'a> GroupAttempt<'a> {
         let mut keys = workspace.take_keys(may_write);
         let markers = Vec::from_iter(self.markers.keys());
         let keys_max = self.requests.route.port.key_budget.keys_max();
+        let changes = (keys.iter().filter(|it| !markers.contains(&it.key)))
+            .filter_map(|it| Some(it.change.as_ref()?.content.is_none()));
         if let Some(databases) = self.databases.take() {
             return Box::pin(self.commit_leased(keys, databases)).await;
-        } else if has_scripts && deletes::needs_parts(&keys, &markers, keys_max) {
+        } else if has_scripts && deletes::needs_parts(changes, keys_max) {
             keys.retain(|it| !markers.contains(&it.key));
             self.transaction.confirm(&keys).await?;
             self.transaction.release_leases();

@@ -11,7 +11,6 @@ use crate::{
         transaction::{Dependency, Rewritten, TransactionKey},
     },
     frontend::ApiError,
-    key::Key,
     resp::execute::requests::Requests,
     telemetry::Op,
     update::{Change, Condition},
@@ -23,10 +22,10 @@ const CONCURRENT_DELETES: usize = 256;
 const REPEATS_MAX: usize = 5;
 const REPEAT_PAUSE: Duration = Duration::from_millis(100);
 
-pub(super) fn needs_parts(keys: &[TransactionKey], markers: &[Key], keys_max: usize) -> bool {
-    let keys = keys.iter().filter(|it| !markers.contains(&it.key));
-    let mut changes = keys.filter_map(|it| it.change.as_ref());
-    changes.clone().count() > keys_max && changes.all(|change| change.content.is_none())
+/// `changes` has one item for each changed key, which is true if the key is deleted.
+pub(super) fn needs_parts(mut changes: impl Iterator<Item = bool>, keys_max: usize) -> bool {
+    let deletes = changes.try_fold(0, |count, is_delete| is_delete.then_some(count + 1));
+    deletes.is_some_and(|count| count > keys_max)
 }
 
 impl Requests {
@@ -107,6 +106,13 @@ const fn may_repeat(command: &Command, error: &RequestError) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_more_deletes_than_the_limit_without_another_change_need_parts() {
+        let changes = [&[true; 2][..], &[true; 3], &[true, true, true, false]];
+        let results = changes.map(|it| needs_parts(it.iter().copied(), 2));
+        assert_eq!(results, [false, true, false]);
+    }
 
     #[test]
     fn a_plain_delete_is_not_repeated_while_an_owner_may_still_execute_it() {

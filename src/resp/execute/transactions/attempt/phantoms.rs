@@ -13,7 +13,10 @@ use crate::{
     },
     key::{Database, Key},
     keyspace::LeasedDatabases,
-    resp::{commands::command::Question, execute::scripts::TransactionState},
+    resp::{
+        commands::command::Question,
+        execute::{scripts::TransactionState, transactions::deletes::needs_parts},
+    },
     store::{DatabaseLease, LeaseStep},
 };
 
@@ -29,16 +32,12 @@ impl GroupAttempt<'_> {
 
     /// Returns whether the scope has grown.
     fn widen_scope<'q>(&mut self, asked: impl Iterator<Item = (Database, &'q Question)>) -> bool {
-        let (route, mut has_grown) = (&self.requests.route, false);
         if !self.plan.is_leasing || !self.group.may_write() {
             return false;
         }
-        let keys_max = route.port.key_budget.keys_max();
+        let mut has_grown = false;
         for (database, question) in asked {
-            // Evictions change such a count at any time, and it would block all writes for as long as a full scan takes.
-            let is_large_count = matches!(question, Question::Count)
-                && route.guard.keyspace.evicts_beyond(database, keys_max);
-            has_grown |= !is_large_count && self.scope.add(database, question);
+            has_grown |= self.scope.add(database, question);
         }
         has_grown
     }
@@ -119,11 +118,11 @@ impl GroupAttempt<'_> {
         repeats: u32,
     ) -> Result<bool, Unfinished> {
         let (transaction, workspace) = (self.group.first(), &state.workspace);
-        let changes = workspace.all_changed_keys().count();
+        let has_changes = workspace.all_changed_keys().next().is_some();
         let is_deleted = |key| workspace.changed_entry(key).is_some_and(|it| !it.exists());
-        let deletes_in_parts = changes > self.requests.route.port.key_budget.keys_max()
-            && workspace.all_changed_keys().all(is_deleted);
-        let needs_lease = transaction.has_flush() || changes > 0 && !deletes_in_parts;
+        let keys_max = self.requests.route.port.key_budget.keys_max();
+        let needs_parts = needs_parts(workspace.all_changed_keys().map(is_deleted), keys_max);
+        let needs_lease = transaction.has_flush() || has_changes && !needs_parts;
         let Some(mut leased) = self.databases.take().filter(|_| needs_lease) else {
             return Ok(true);
         };
