@@ -475,6 +475,7 @@ impl Connection {
             let coordinator = &self.port.guard.coordinator;
             match self.pending.front().and_then(|first| first.step.change()) {
                 Some(_) => coordinator.prefetch_for_updates(keys),
+                None if self.has_only_local_reads() => coordinator.prefetch_for_local_reads(keys),
                 None => coordinator.prefetch(keys),
             }
         }

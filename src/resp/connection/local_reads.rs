@@ -73,6 +73,12 @@ impl Connection {
         None
     }
 
+    /// Whether this node may answer all pending commands from its own copies.
+    pub(super) fn has_only_local_reads(&self) -> bool {
+        self.port.guard.coordinator.fast_path.may_read_locally()
+            && (self.pending.iter()).all(|it| it.reads_locally && is_read(&it.step))
+    }
+
     #[inline]
     pub(super) fn next_local_read(&self) -> Option<&PendingCommand> {
         let next = self

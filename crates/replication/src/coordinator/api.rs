@@ -118,6 +118,11 @@ impl Coordinator {
         self.context.prefetch(keys);
     }
 
+    /// Like [`Self::prefetch`], before local reads, which need no slots.
+    pub fn prefetch_for_local_reads<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+        self.context.store.prefetch_for_reads(keys);
+    }
+
     /// Like [`Self::prefetch`], before atomic updates.
     pub fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
         self.context.prefetch_for_updates(keys);

@@ -263,6 +263,10 @@ impl CoordinatorContext {
     pub(super) fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
         let snapshot = self.map.snapshot.load();
         snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
+        // Each local read beside a chain checks whether its key is pending.
+        if self.reader.is_reading() {
+            self.chains.prefetch(keys.clone());
+        }
         self.store.prefetch(keys);
     }
 

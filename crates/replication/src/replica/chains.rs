@@ -102,6 +102,12 @@ impl Chains {
         }
     }
 
+    /// Prefetches the entries of these keys into the CPU cache.
+    pub fn prefetch<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
+        let entries = keys.map(|key| &self.entries[key.hash() as usize % ENTRIES]);
+        std::hint::black_box(entries.fold(0, |sum, it| sum ^ it.state.load(SeqCst)));
+    }
+
     /// Adds a pending write to the entry of a key, and returns its index. `None` if the entry has too many.
     #[inline]
     fn add_pending(&self, key: &Key, unit: u64) -> Option<u16> {

@@ -112,6 +112,7 @@ impl Shard {
             .then(|| terms.fold(self.values_digest(slot), |sum, it| sum ^ it))
     }
 
+    #[inline]
     pub(in crate::store) fn is_whole(&self, slot: Slot) -> bool {
         self.clean_state(slot).is_whole
     }

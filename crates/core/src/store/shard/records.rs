@@ -287,7 +287,9 @@ impl Shard {
     #[inline]
     fn prefetch_cells(&self, position: Position, purpose: Prefetch) -> u8 {
         let cells = self.index.cells_from(position);
-        let near = cells.first().unwrap_or(&0) ^ cells.get(6).unwrap_or(&0);
+        let near = cells.first().unwrap_or(&0)
+            ^ cells.get(6).unwrap_or(&0)
+            ^ u64::from(self.is_whole(position.slot()));
         match purpose {
             Prefetch::Version | Prefetch::Read => near as u8,
             Prefetch::Write | Prefetch::Update => {
