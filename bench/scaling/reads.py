@@ -94,20 +94,34 @@ def at_equal_quota(binary: str) -> dict[str, list[Cost]]:
         return alternate(compared, "GET")
 
 
-def alternate(compared: dict[str, System], shape: str) -> dict[str, list[Cost]]:
-    """Measures the systems in turn, each with the same number of connections."""
+def alternate(compared: dict[str, System], shape: str, warm_up: str | None = None) -> dict[str, list[Cost]]:
+    """Measures the systems in turn, each with the same number of connections. `warm_up` is the shape before each turn."""
     costs: dict[str, list[Cost]] = {name: [] for name in compared}
     with contextlib.ExitStack() as stack:
-        runs = {name: stack.enter_context(redis_load.connected(it.routes, shape,
-                                                               redis_load.OUTSTANDING * COPIES // len(set(it.routes))))
-                for name, it in compared.items()}
+        def connect(load: str) -> dict[str, Callable[[float], int]]:
+            return {name: stack.enter_context(redis_load.connected(it.routes, load,
+                                                                   redis_load.OUTSTANDING * COPIES // len(set(it.routes))))
+                    for name, it in compared.items()}
+
+        runs = connect(shape)
+        warm_ups = connect(warm_up) if warm_up else runs
         # Nodes ask for permits and confirm their copies only while they get reads.
-        for run in runs.values():
+        for run in warm_ups.values():
             run(CATCH_UP_SECONDS)
         for _, (name, run) in itertools.product(range(REPETITIONS), runs.items()):
-            run(WARM_UP_SECONDS)
+            warm_ups[name](WARM_UP_SECONDS)
             costs[name].append(loads.timed(run, compared[name].cpu_seconds, SECONDS))
     return costs
+
+
+def both_modes(stack: contextlib.ExitStack, binary: str, *, is_routed: bool) -> dict[str, System]:
+    return {name: nodes(stack, binary, reads, is_routed=is_routed) for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))}
+
+
+def beside_readers(binary: str) -> dict[str, list[Cost]]:
+    """The permits from the reads before each turn outlast its writes."""
+    with contextlib.ExitStack() as stack:
+        return alternate(both_modes(stack, binary, is_routed=False), "SET", warm_up="GET")
 
 
 def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]:
@@ -115,8 +129,7 @@ def comparisons(binary: str) -> Iterator[tuple[str, str, dict[str, list[Cost]]]]
     for baseline, start, shapes in (("Valkey", replicated_valkey, ("GET", "MGET")),
                                     ("Valkey Cluster", valkey_clusters, ("90 % GET",))):
         with contextlib.ExitStack() as stack:
-            compared = {name: nodes(stack, binary, reads, is_routed=start is valkey_clusters)
-                        for name, reads in ((LOCAL, "local"), (QUORUM, "quorum"))} | start(stack)
+            compared = both_modes(stack, binary, is_routed=start is valkey_clusters) | start(stack)
             for shape in shapes:
                 yield shape, baseline, alternate(compared, shape)
 
@@ -132,6 +145,11 @@ def measure(report: Report, binary: str) -> None:
         field, figure, judge = ("cpu_micros", "CPU per", report.at_most) if baseline == "Valkey" else (
             "throughput", "throughput at", report.at_least)
         judge(f"{LOCAL}: {figure} {shape} / {baseline}", ratio(costs[LOCAL], costs[baseline], field), 1)
+        if baseline != "Valkey":
+            report.at_most(f"{LOCAL}: CPU at {shape} / {QUORUM}", ratio(costs[LOCAL], costs[QUORUM], "cpu_micros"), 1)
+    costs = beside_readers(binary)
+    rows += rows_of("SET after reads", costs)
+    report.at_most(f"{LOCAL}: CPU per SET after reads / {QUORUM}", ratio(costs[LOCAL], costs[QUORUM], "cpu_micros"), 1.3)
     load, costs = f"GET with {QUOTA} cores per server", at_equal_quota(binary)
     report.at_least(f"{LOCAL}: throughput of {load} / Valkey", ratio(costs[LOCAL], costs["Valkey"], "throughput"), 2)
     report.table("Reads on three nodes", ("load", "system", "requests/s", "CPU µs"), rows + rows_of(load, costs))
