@@ -45,6 +45,7 @@ pub use self::{
     barriers::OpenWrite,
     events::EndedValue,
     keys::{Change, Listener},
+    prefixes::UnstableChanges,
     topics::{Delivery, Subscriber},
 };
 use self::{events::Events, reporting::Watchers, state::State};

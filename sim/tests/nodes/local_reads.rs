@@ -165,6 +165,42 @@ fn no_change_is_missed_behind_broken_links() {
 }
 
 #[test]
+fn a_client_with_bcast_keeps_no_flushed_value_behind_a_broken_link() {
+    let cluster = cluster_of(3);
+    connect(&cluster, 0, 1, true);
+    run_for(&cluster.world, Duration::from_secs(10));
+    cluster.execute(2, "SET a 1");
+    let (sender, invalidations) = mpsc::channel();
+    let _tracking = cluster.spawn(0, |mut client| async move {
+        execute(&mut client, "HELLO 3; CLIENT TRACKING ON BCAST").await;
+        drop(sender.send(client));
+    });
+    run_for(&cluster.world, Duration::from_secs(5));
+    let mut tracking = invalidations.try_recv().unwrap();
+    let mut kept = until_local(&cluster, "GET a");
+    assert_eq!(kept, "$1\r\n1");
+    tracking.take_pushes();
+
+    let flush = cluster.spawn(1, |mut client| async move {
+        execute(&mut client, "FLUSHDB").await
+    });
+    // The coordinator is paused after the flush has reached node 2, and before it revokes the permits of node 0.
+    run_for(&cluster.world, ROUND_TRIP * 2);
+    cluster.world.pause(HostId(1), Duration::from_millis(300));
+    let mut reloads = Vec::new();
+    for _ in 0..3000 {
+        run_for(&cluster.world, Duration::from_millis(1));
+        if !tracking.take_pushes().is_empty() {
+            kept = promptly(&cluster, 0, "GET a").0;
+            reloads.push(kept.clone());
+        }
+    }
+    assert_eq!(flush.try_recv().unwrap(), "+OK");
+    assert_eq!(reloads[0], "$1\r\n1", "the first reload precedes the flush");
+    assert_eq!(kept, "$-1", "{reloads:?}");
+}
+
+#[test]
 fn a_paused_reader_delays_a_write_by_its_permit_and_then_reads_it() {
     let cluster = cluster_of(3);
     cluster.execute(1, "SET a 1");

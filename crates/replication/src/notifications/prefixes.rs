@@ -5,7 +5,8 @@
 //! few owners report, such as an eviction on one of them, is passed on at the next tick.
 //!
 //! With local reads, an owner that has not reported a write may still return the old value. The listener is then told when all
-//! owners have reported it. Otherwise it is told at the next tick, and again after a quorum read has made the write stable.
+//! owners have reported it. If a report of a write or a flush is missing at the tick, the listener is told anyway, and again
+//! after this node has made the change stable.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,7 +23,7 @@ use super::{
     ClientId,
     keys::{Change, Listener, Listeners},
 };
-use crate::{key::Database, store::Revision, subscription::TooManyPrefixes};
+use crate::{key::Database, store::Revision, subscription::TooManyPrefixes, version::Version};
 
 /// Number of recently changed keys whose reports are counted. Beyond it, listeners may be told of a write twice.
 const RECENT_KEYS_MAX: usize = 16_384;
@@ -38,13 +39,25 @@ struct Reports {
     readers: usize,
 }
 
+/// Changes of which listeners were told, although a read may still return the old values.
+#[derive(Default, PartialEq, Eq, Debug)]
+pub struct UnstableChanges {
+    pub keys: Vec<(Bytes, Revision)>,
+    pub has_flush: bool,
+}
+
 pub(super) struct WatchedPrefixes {
     listeners: BTreeMap<Bytes, Listeners>,
     recent: LruCache<Bytes, Reports, FixedState>,
     /// The keys in `recent` whose listeners were not told of the latest report.
     due: BTreeSet<Bytes>,
-    /// The changes of which listeners were told, although a reader may not know them.
+    /// The keys of [`UnstableChanges`].
     unstable: BTreeMap<Bytes, Revision>,
+    /// Whether `unstable` has had no room for a key since it was last empty.
+    has_overflowed: bool,
+    /// The nodes that have reported each flush since the last tick, until all have.
+    flush_reports: BTreeMap<(Database, Version), BTreeSet<NodeId>>,
+    has_unstable_flush: bool,
     /// Whether the next tick tells all listeners that any key may have changed.
     pub(super) is_flush_due: bool,
 }
@@ -56,6 +69,9 @@ impl Default for WatchedPrefixes {
             recent: LruCache::unbounded_with_hasher(FixedState::default()),
             due: BTreeSet::new(),
             unstable: BTreeMap::new(),
+            has_overflowed: false,
+            flush_reports: BTreeMap::new(),
+            has_unstable_flush: false,
             is_flush_due: false,
         }
     }
@@ -152,7 +168,7 @@ impl WatchedPrefixes {
             && let Some((key, oldest)) = self.recent.pop_lru()
             && self.due.remove(&key)
         {
-            self.tell_unsettled(key, oldest.newest, oldest.readers);
+            self.tell_unsettled(key, oldest.newest);
         }
     }
 
@@ -186,38 +202,60 @@ impl WatchedPrefixes {
         }
     }
 
+    /// Handles the report of a flush by one of `nodes` nodes. The others report it too, so listeners are told at the next tick.
+    pub(super) fn report_flush(&mut self, flush: (Database, Version), node: NodeId, nodes: usize) {
+        if self.is_empty() {
+            return;
+        }
+        self.is_flush_due = true;
+        let reports = self.flush_reports.entry(flush).or_default();
+        reports.insert(node);
+        if reports.len() >= nodes {
+            self.flush_reports.remove(&flush);
+        }
+    }
+
     /// Passes on the changes that are due.
     pub(super) fn tick(&mut self) {
         for key in std::mem::take(&mut self.due) {
             if let Some(reports) = self.recent.peek(&key) {
-                self.tell_unsettled(key, reports.newest, reports.readers);
+                self.tell_unsettled(key, reports.newest);
             }
         }
+        self.has_unstable_flush |= !std::mem::take(&mut self.flush_reports).is_empty();
         if std::mem::take(&mut self.is_flush_due) {
             let listeners: BTreeMap<_, _> = self.listeners.values().flatten().collect();
             listeners.values().for_each(|it| it.changed(&Change::All));
         }
     }
 
-    fn tell_unsettled(&mut self, key: Bytes, revision: Revision, readers: usize) {
+    /// An owner whose report is missing may have given permits, whatever the other reports say.
+    fn tell_unsettled(&mut self, key: Bytes, revision: Revision) {
         self.tell(&key, revision);
-        if readers > 0 && !revision.has_ended {
-            self.unstable.insert(key, revision);
+        if revision.has_ended {
+            return;
         }
-        if self.unstable.len() > RECENT_KEYS_MAX {
-            self.unstable.clear();
-            self.is_flush_due = true;
+        if self.unstable.len() < RECENT_KEYS_MAX {
+            self.unstable.insert(key, revision);
+        } else {
+            (self.has_overflowed, self.is_flush_due) = (true, true);
         }
     }
 
     pub(super) fn has_unstable(&self) -> bool {
-        !self.unstable.is_empty()
+        !self.unstable.is_empty() || self.has_unstable_flush
     }
 
-    pub(super) fn take_unstable(&mut self, count: usize) -> Vec<(Bytes, Revision)> {
-        std::iter::from_fn(|| self.unstable.pop_first())
-            .take(count)
-            .collect()
+    /// Removes the unstable changes, with at most `count` keys. Call this when those of the previous call are stable.
+    pub(super) fn take_unstable(&mut self, count: usize) -> Option<UnstableChanges> {
+        if self.unstable.is_empty() {
+            // The reads of the queued keys have revoked the readers that could have missed the other keys.
+            self.is_flush_due |= std::mem::take(&mut self.has_overflowed);
+        }
+        self.has_unstable().then(|| UnstableChanges {
+            keys: Vec::from_iter(std::iter::from_fn(|| self.unstable.pop_first()).take(count)),
+            has_flush: std::mem::take(&mut self.has_unstable_flush),
+        })
     }
 
     pub(super) fn tell(&self, key: &Bytes, revision: Revision) {
@@ -233,12 +271,17 @@ mod tests {
 
     const KEY: Bytes = Bytes::from_static(b"user:1");
 
-    /// The versions of which a listener is told after each report of a version by an owner. Version 0 is a tick.
-    fn told(reports: &[(u64, u64)]) -> Vec<Vec<u64>> {
+    fn watched() -> (WatchedPrefixes, Arc<Log>) {
         let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
         prefixes
             .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
             .unwrap();
+        (prefixes, log)
+    }
+
+    /// The versions of which a listener is told after each report of a version by an owner. Version 0 is a tick.
+    fn told(reports: &[(u64, u64)]) -> Vec<Vec<u64>> {
+        let (mut prefixes, log) = watched();
         assert!(prefixes.matches(&KEY) && !prefixes.matches(b"use"));
         let told = reports.iter().map(|&(version, owner)| {
             match version {
@@ -273,10 +316,7 @@ mod tests {
 
     #[test]
     fn beside_readers_a_write_needs_all_owners_or_a_quorum_read() {
-        let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
-        prefixes
-            .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
-            .unwrap();
+        let (mut prefixes, log) = watched();
         let told = [(5, 1), (5, 2), (5, 3), (6, 1), (6, 2)].map(|(version, owner)| {
             prefixes.report(
                 &KEY,
@@ -289,7 +329,45 @@ mod tests {
         });
         assert_eq!(told, [0, 0, 1, 0, 0]);
         prefixes.tick();
-        assert_eq!(prefixes.take_unstable(2), [(KEY, written(6))]);
+        assert_eq!(prefixes.take_unstable(2).unwrap().keys, [(KEY, written(6))]);
+    }
+
+    #[test]
+    fn a_write_without_a_quorum_of_reports_is_unstable_although_none_names_readers() {
+        let (mut prefixes, _log) = watched();
+        prefixes.report(&KEY, written(5), Some(NodeId(1)), 2, 0);
+        prefixes.tick();
+        assert_eq!(prefixes.take_unstable(2).unwrap().keys, [(KEY, written(5))]);
+    }
+
+    #[test]
+    fn a_flush_is_unstable_unless_all_nodes_report_it() {
+        let (mut prefixes, log) = watched();
+        let is_unstable = [(5, &[1, 2, 3][..]), (6, &[1, 2, 2])].map(|(version, nodes)| {
+            let flush = (Database::default(), written(version).version);
+            for node in nodes {
+                prefixes.report_flush(flush, NodeId(*node), 3);
+            }
+            prefixes.tick();
+            assert_eq!(log.take(), [Change::All]);
+            prefixes.take_unstable(1).is_some_and(|it| it.has_flush)
+        });
+        assert_eq!(is_unstable, [false, true]);
+    }
+
+    #[test]
+    fn after_too_many_unstable_keys_all_are_invalidated_again_when_the_queue_is_empty() {
+        let (mut prefixes, log) = watched();
+        for number in 0..=RECENT_KEYS_MAX {
+            let key = format!("user:{number}");
+            prefixes.report(key.as_bytes(), written(5), Some(NodeId(1)), 2, 3);
+        }
+        let rounds = [(); 3].map(|()| {
+            prefixes.tick();
+            let is_told = log.take().contains(&Change::All);
+            (is_told, prefixes.take_unstable(usize::MAX).is_some())
+        });
+        assert_eq!(rounds, [(true, true), (false, false), (true, false)]);
     }
 
     #[test]
@@ -305,10 +383,7 @@ mod tests {
 
     #[test]
     fn the_end_of_a_value_on_its_last_owner_is_a_change() {
-        let (mut prefixes, log) = (WatchedPrefixes::default(), Arc::new(Log::default()));
-        prefixes
-            .add(&["user:".into()], 1, &(Arc::clone(&log) as _))
-            .unwrap();
+        let (mut prefixes, log) = watched();
         let ended = Revision::ended(written(5).version);
         for owner in 0..3 {
             prefixes.report(&KEY, ended, Some(NodeId(owner)), 2, 0);

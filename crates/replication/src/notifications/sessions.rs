@@ -532,10 +532,11 @@ impl Notifications {
             }
             Kind::Flushed(it) => {
                 let database = u8::try_from(it.database).ok().and_then(Database::new);
+                let database = database.unwrap_or_default();
                 let version = Version::new(Stamp::from_raw(it.stamp), it.writer);
-                state.keys.flush(database.unwrap_or_default(), version);
-                // The other owners report the same flush, so listeners are told at the next tick.
-                state.prefixes.is_flush_due = true;
+                state.keys.flush(database, version);
+                let nodes = state.peers.len() + 1;
+                (state.prefixes).report_flush((database, version), sender, nodes);
                 if state.peers.is_empty() {
                     state.prefixes.tick();
                 }

@@ -8,7 +8,7 @@ use shard_cache_proto::peer::notice::{Kind, Prefixes};
 use tokio::sync::oneshot;
 
 use super::{
-    ClientId, Notifications, TooManyPrefixes,
+    ClientId, Notifications, TooManyPrefixes, UnstableChanges,
     keys::{Change, Listener, Registration},
     peer::OnReceipt,
     state::State,
@@ -242,19 +242,22 @@ impl Notifications {
         self.remove_ended(state);
     }
 
-    /// Waits for changes under prefixes that a reader may not know, and removes up to `count` of them. The caller reads each key
-    /// from a quorum, which informs the readers, and then calls [`Self::report_stable`].
-    pub async fn unstable_changes(&self, count: usize) -> Vec<(Bytes, Revision)> {
+    /// Waits for changes that a reader may not know, and removes them, with at most `count` keys. The caller makes them stable,
+    /// and then calls [`Self::report_stable`].
+    pub async fn unstable_changes(&self, count: usize) -> UnstableChanges {
         loop {
-            let changes = self.state().prefixes.take_unstable(count);
-            if !changes.is_empty() {
+            if let Some(changes) = self.state().prefixes.take_unstable(count) {
                 return changes;
             }
             self.has_unstable.notified().await;
         }
     }
 
-    pub fn report_stable(&self, key: &Bytes, revision: Revision) {
-        self.state().prefixes.tell(key, revision);
+    pub fn report_stable(&self, changes: &UnstableChanges) {
+        let prefixes = &mut self.state().prefixes;
+        prefixes.is_flush_due |= changes.has_flush;
+        for (key, revision) in &changes.keys {
+            prefixes.tell(key, *revision);
+        }
     }
 }
