@@ -325,6 +325,14 @@ pub fn update_options(options: RequestOptions) -> Result<RequestOptions, Invalid
     }
 }
 
+/// The options of the first read of a Get that fills its misses. An update may follow it, but the read itself may be local.
+pub(crate) fn fill_options(options: RequestOptions) -> Result<RequestOptions, Invalid> {
+    Ok(RequestOptions {
+        accepts_local: options.accepts_local,
+        ..update_options(options)?
+    })
+}
+
 pub(crate) fn wire_ttl(received: Option<pb::Ttl>) -> Result<Ttl, Invalid> {
     let Some(pb::Ttl { seconds, nanos }) = received else {
         return Ok(Ttl::Default);

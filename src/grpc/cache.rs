@@ -325,7 +325,7 @@ impl KeyMessage for pb::GetRequest {
             limits,
         )?;
         if self.fill.is_some() {
-            request.options = convert::update_options(request.options)?;
+            request.options = convert::fill_options(request.options)?;
         }
         Ok(request)
     }

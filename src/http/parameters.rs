@@ -202,6 +202,7 @@ impl KeyParameters {
                 "degrade is not allowed for updates and fills: they always need their quorum",
             )
             .into()),
+            true if command.op() == Op::Get => Ok(convert::fill_options(options)?),
             true => Ok(convert::update_options(options)?),
             false => Ok(options),
         }

@@ -1,6 +1,6 @@
 //! Local reads over gRPC and HTTP. `sim/tests/nodes/local_reads.rs` tests their promises under faults.
 
-use shard_cache_client::{CallOptions, Consistency, Ttl, Value};
+use shard_cache_client::{CallOptions, Consistency, LoadOptions, Ttl, Value};
 
 use crate::harness::{Cluster, Options, PATIENCE, met, until};
 
@@ -49,11 +49,19 @@ async fn each_kind_of_read_becomes_local_and_sees_the_writes_of_other_nodes() {
             check(reads.remove(0).expect("a read").hit.map(|it| it.value));
         })
         .await;
-        await_local(&cluster, "a read over HTTP", async || {
-            let response = cluster[0].http("/v1/keys/a").await.expect("a response");
-            assert_eq!(response.status, 200);
+        await_local(&cluster, "a read through the cache", async || {
+            let load = async || Err("the key has no value");
+            let read = reader.get_or_load("a", &LoadOptions::default(), load).await;
+            check(Some(read.expect("a hit").value));
         })
         .await;
+        for path in ["/v1/keys/a", "/v1/keys/a?fill=true"] {
+            await_local(&cluster, path, async || {
+                let response = cluster[0].http(path).await.expect("a response");
+                assert_eq!(response.status, 200);
+            })
+            .await;
+        }
         until("an explained read is local", PATIENCE, async || {
             let mut explained_as_local = 0;
             let count = count_local(&cluster, async || {

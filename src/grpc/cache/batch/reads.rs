@@ -84,7 +84,7 @@ pub(in crate::grpc) async fn get(
         let fill = request.fill.map(fill::fill_of).transpose()?;
         if fill.is_some() {
             reads.permission = Op::Update;
-            reads.options = reads.options.and_then(convert::update_options);
+            reads.options = reads.options.and_then(convert::fill_options);
         }
         let keys = reads.keys(request.keys);
         Ok(match reads.get_from_store(&keys, fill.is_some()) {
