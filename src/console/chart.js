@@ -29,7 +29,7 @@ export const CHARTS = [
   { title: 'Rejected requests', unit: format.rate, lines: [['rejected', (it) => it.rejected]] },
   {
     title: 'Local reads', unit: format.percent, top: 1,
-    lines: [['local', (it) => (it.hits + it.misses > 0 ? Math.min(1, it.local_reads / (it.hits + it.misses)) : null)]],
+    lines: [['local', (it) => (it.local_reads + it.nonlocal_reads > 0 ? it.local_reads / (it.local_reads + it.nonlocal_reads) : null)]],
   },
 ];
 

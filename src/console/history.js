@@ -10,7 +10,7 @@ const EVENTS_MAX = 1000;
 const SAME_EVENT_MILLIS = 2000;
 /** Charts end this many seconds before the last collection, because some nodes had not taken later samples yet. */
 const LAG_SECONDS = 1;
-const COUNTERS = ['requests', 'failed', 'rejected', 'hits', 'misses', 'local_reads', 'evictions'];
+const COUNTERS = ['requests', 'failed', 'rejected', 'hits', 'misses', 'local_reads', 'nonlocal_reads', 'evictions'];
 
 /**
  * `latest` is the last response. `samples` maps each node to its samples by second. `events` are oldest first. `ownAddress`

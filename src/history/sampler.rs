@@ -40,6 +40,7 @@ impl Sampler {
             hits: rise(|it| it.hits),
             misses: rise(|it| it.misses),
             local_reads: rise(|it| it.local_reads),
+            nonlocal_reads: rise(|it| it.nonlocal_reads),
             evictions: rise(|it| it.evictions),
             memory_bytes: store.memory_bytes as u64,
             latency_counts,
@@ -54,6 +55,7 @@ fn totals(metrics: &Metrics, store: &Stats) -> Sample {
         hits: metrics.lookups.get(Lookup::Hit).get(),
         misses: metrics.lookups.get(Lookup::Miss).get(),
         local_reads: metrics.local_reads.get(),
+        nonlocal_reads: metrics.nonlocal_reads.each().map(|(_, it)| it.get()).sum(),
         evictions: store.evictions_capacity + store.evictions_memory,
         latency_counts: vec![0; LATENCY_BUCKETS.len() + 1],
         ..Sample::default()

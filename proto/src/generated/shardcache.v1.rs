@@ -401,9 +401,12 @@ pub struct Sample {
     /// The number of requests in each latency bucket.
     #[prost(uint64, repeated, tag = "10")]
     pub latency_counts: ::prost::alloc::vec::Vec<u64>,
-    /// The hits and misses that the node has answered from its own copies, although the keys have other owners.
+    /// The reads of keys that the node has answered from its own copies, although the keys have other owners.
     #[prost(uint64, tag = "11")]
     pub local_reads: u64,
+    /// The reads of keys that have needed messages between nodes.
+    #[prost(uint64, tag = "12")]
+    pub nonlocal_reads: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Event {
