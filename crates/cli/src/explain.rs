@@ -34,7 +34,7 @@ fn headline(key: &str, explain: &Explain) -> String {
         times => format!(", {times} retries with a newer version"),
     };
     let path = match explain.read_path.as_str() {
-        "" | "requested" => String::new(),
+        "" => String::new(),
         "local" => "; local read".to_owned(),
         cause => format!("; not local: {cause}"),
     };

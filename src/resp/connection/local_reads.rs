@@ -17,6 +17,7 @@ use crate::{
             requests::Route,
             single_owner::{first_key, write_reply},
             step::Step,
+            traced::conclude_local_read,
             transactions::ClientTransaction,
         },
         wire::reply::{Protocol, Reply},
@@ -56,7 +57,9 @@ impl Connection {
                 Some(()) => Some(route.counted(Reply::Encoded(buffer.split().freeze()))),
                 None => Some(read(&mut reads, &route, step, is_next)?),
             };
-            self.pending.pop_front();
+            if let Some(span) = self.pending.pop_front().and_then(|it| it.span) {
+                conclude_local_read(span, reply.as_ref());
+            }
             match reply.map(|it| self.window.push(protocol, it)) {
                 None => {
                     self.failures = 0;
@@ -84,7 +87,11 @@ impl Connection {
         let next = self
             .pending
             .front()
-            .filter(|it| it.reads_locally && it.span.is_none() && is_read(&it.step))?;
+            .filter(|it| it.reads_locally && is_read(&it.step))
+            // The general path gives a sampled read of one key more spans, and can be local too.
+            .filter(|it| {
+                it.span.is_none() || matches!(it.step, Step::Each(..) | Step::Transaction(_))
+            })?;
         let may_overtake =
             || self.window.admits(next.step.access_set()) && !self.window.holds_up(next.order);
         (self.window.is_empty() || may_overtake()).then_some(next)
@@ -135,6 +142,11 @@ fn read(
     let fits = |reply: &Reply| {
         is_next || reply.held_bytes() <= SMALL_BYTES && !matches!(reply, Reply::Streamed(_))
     };
+    if let Step::Each(database, Keys::Get(names), _) = step {
+        return reads.get(names.len(), |owner| {
+            route.get_many_locally(owner, *database, names)
+        });
+    }
     reads.get(1, |owner| match step {
         Step::Plain(key, _, form) => {
             let hit = owner.read_copy(key)?;
@@ -159,7 +171,8 @@ fn read(
         }
         Step::Transaction(transaction) => route
             .transact_as_single_owner(owner, transaction)
-            .filter(fits),
+            .filter(fits)
+            .map(|it| route.counted(it)),
         _ => None,
     })
 }

@@ -83,12 +83,15 @@ impl Connection {
         &mut self,
         place: Place,
         step: Step,
-        span: Option<Box<Span>>,
+        mut span: Option<Box<Span>>,
         path: CommandPath,
         context: &mut Context<'_>,
     ) {
         let (mut requests, window) = (self.requests_at(place), &mut self.window);
         requests.accepts_local = self.session.reads_locally() && local_reads::is_read(&step);
+        if let Step::Transaction(transaction) = &step {
+            requests.note_quorum_reads(transaction, span.as_deref_mut());
+        }
         match (span, path == CommandPath::Transaction) {
             (None, false) => window.start(place, step.run(requests), context),
             (None, true) => window.start(place, step.join(requests), context),

@@ -87,7 +87,7 @@ pub(in crate::resp) fn reply_of(keys: &Keys, replies: Vec<Reply>) -> Reply {
 }
 
 /// A value that is not a string counts as absent, as in Redis.
-fn value_or_null(reply: Reply) -> Reply {
+pub(super) fn value_or_null(reply: Reply) -> Reply {
     match reply {
         Reply::Error(_) => Reply::Null,
         value => value,

@@ -44,6 +44,14 @@ impl Route {
         }
     }
 
+    /// Reserves memory for a reply without waiting. Returns `None` if there is no room.
+    pub(super) fn try_reserve(&self, reply: Reply) -> Option<Reply> {
+        Some(match reply.held_bytes() {
+            ..=SMALL_BYTES => reply,
+            bytes => attach(reply, self.transit.try_reserve_ahead(bytes)?),
+        })
+    }
+
     /// Counts the memory of a reply that cannot wait or be repeated.
     #[inline]
     pub(in crate::resp) fn counted(&self, reply: Reply) -> Reply {
@@ -96,14 +104,9 @@ impl Requests {
                 may_fetch: false,
                 ..function
             });
-            if let Some(reply) = self.evaluate(key.clone(), &ahead).await {
-                let bytes = reply.held_bytes();
-                if bytes <= SMALL_BYTES {
-                    return reply;
-                }
-                if let Some(room) = self.route.transit.try_reserve_ahead(bytes) {
-                    return attach(reply, room);
-                }
+            let reply = self.evaluate(key.clone(), &ahead).await;
+            if let Some(reply) = reply.and_then(|it| self.route.try_reserve(it)) {
+                return reply;
             }
             function = KeyFunction {
                 may_fetch: true,

@@ -3,16 +3,20 @@
 
 use std::{pin::pin, sync::Arc};
 
-use super::{errors::is_unknown, requests::Requests};
+use super::{errors::is_unknown, requests::Requests, transactions::ClientTransaction};
 use crate::{
     clock::BoxFuture,
     frontend::{RequestGuard, request_guard::within_span},
     resp::{commands::table::CommandId, wire::reply::Reply},
-    telemetry::traces::{KeyValue, Span},
+    telemetry::{
+        labels::Label,
+        traces::{KeyValue, Span},
+    },
 };
 
 /// A longer first word of an error is not recorded. Scripts choose their errors, which may contain user data.
 const ERROR_CODE_BYTES_MAX: usize = 16;
+const READ_PATH: &str = "shard_cache.read_path";
 
 /// Begins the span of a command, if it is sampled. The protocol cannot carry a trace context.
 #[inline]
@@ -31,6 +35,23 @@ pub(in crate::resp) fn begin_span(guard: &RequestGuard, command: CommandId) -> O
 }
 
 impl Requests {
+    /// Records why a transaction that only reads is not local, in the metrics and in its span. If its keys are read one by one,
+    /// each read does that.
+    pub(in crate::resp) fn note_quorum_reads(
+        &self,
+        transaction: &ClientTransaction,
+        span: Option<&mut Span>,
+    ) {
+        if !transaction.is_read() || self.route.is_by_key(transaction, self.arrived) {
+            return;
+        }
+        let fast_path = &self.route.guard.coordinator.fast_path;
+        let cause = fast_path.count_quorum_reads(transaction.declared_keys(), self.accepts_local);
+        if let Some((cause, span)) = cause.zip(span) {
+            span.note([KeyValue::new(READ_PATH, cause.as_str())]);
+        }
+    }
+
     /// Executes a command with requests that belong to its span, and ends the span.
     pub(in crate::resp) fn traced<F: Future<Output = Reply> + Send>(
         self,
@@ -45,6 +66,13 @@ impl Requests {
             reply
         })
     }
+}
+
+/// Ends the span of a command that has made no requests. `reply` is `None` if it was written directly, and so is no error.
+#[cold]
+pub(in crate::resp) fn conclude_local_read(mut span: Box<Span>, reply: Option<&Reply>) {
+    span.note([KeyValue::new(READ_PATH, "local")]);
+    conclude(&mut span, reply.unwrap_or(&Reply::Null));
 }
 
 /// Records the reply of a command. By OpenTelemetry's conventions, errors of the client do not mark a server span as

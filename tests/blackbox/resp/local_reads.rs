@@ -1,6 +1,10 @@
 //! Local reads on real connections. `sim/tests/nodes/local_reads.rs` tests their promises under faults.
 
-use super::Connection;
+use std::{convert::Infallible, time::Duration};
+
+use shard_cache_client::{LoadOptions, Value};
+
+use super::{Connection, encoded};
 use crate::harness::{Cluster, Options, PATIENCE, met, until};
 
 #[tokio::test]
@@ -25,6 +29,39 @@ async fn a_pipeline_reads_its_own_writes_and_other_keys_locally() {
         client.expect(commands, replies).await;
         let local = cluster[0].metric("shardcache_local_reads_total", &[]).await? - before;
         met(local >= 6, local)
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn mget_is_local_with_large_values_collections_and_values_that_become_stale() {
+    let cluster = Cluster::start(3, Options::default()).await;
+    let options = LoadOptions {
+        stale_after: Some(Duration::from_hours(1)),
+        ..LoadOptions::default()
+    };
+    let load = async || Ok::<_, Infallible>(Value::from("loaded"));
+    let writer = cluster.client(1).await;
+    let Ok(loaded) = writer.get_or_load("filled", &options, load).await;
+    assert!(loaded.cache_error.is_none(), "{loaded:?}");
+    let (mut client, large) = (Connection::to(&cluster[0]).await, "x".repeat(100_000));
+    client
+        .expect(encoded('*', &["SET", "large", &large]), "+OK\r\n")
+        .await;
+    client.expect("RPUSH list x\r\n", ":1\r\n").await;
+    let reply = format!("*4\r\n$100000\r\n{large}\r\n$6\r\nloaded\r\n$-1\r\n$-1\r\n");
+    until("MGET is local", PATIENCE, async || {
+        let before = cluster[0]
+            .metric("shardcache_local_reads_total", &[])
+            .await?;
+        client
+            .expect("MGET large filled list none\r\n".repeat(2), reply.repeat(2))
+            .await;
+        let local = cluster[0]
+            .metric("shardcache_local_reads_total", &[])
+            .await?
+            - before;
+        met(local == 8, local)
     })
     .await;
 }

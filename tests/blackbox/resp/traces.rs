@@ -144,3 +144,31 @@ async fn the_trace_of_a_command_on_many_keys_is_bounded() {
     };
     until_traced(&collector, "EXISTS", is_bounded).await;
 }
+
+#[tokio::test]
+async fn the_trace_of_a_read_of_several_keys_says_whether_it_was_local() {
+    let collector = Collector::start().await;
+    let cluster = traced_cluster(&collector).await;
+    let mut client = Connection::to(&cluster[0]).await;
+    client.expect("SUNION a b\r\n", "*0\r\n").await;
+    let path = |span: &Span| span.attribute("shard_cache.read_path");
+    let has_cause = |spans: &[Span]| spans.iter().filter_map(path).eq(["several_keys"]);
+    until_traced(&collector, "SUNION", has_cause).await;
+    let counted = cluster[0].figure(
+        "shardcache_nonlocal_reads_total",
+        &[("cause", "several_keys")],
+    );
+    assert_eq!(counted.await, 2);
+
+    until("MGET and SUNION are local", PATIENCE, async || {
+        client
+            .expect("MGET a b\r\nSUNION a b\r\n", "*2\r\n$-1\r\n$-1\r\n*0\r\n")
+            .await;
+        let local = commands(&collector)
+            .into_iter()
+            .filter(|it| path(it).as_deref() == Some("local"));
+        let names = BTreeSet::from_iter(local.filter_map(|it| it.attribute("db.operation.name")));
+        met(names.len() == 2, format!("{names:?}"))
+    })
+    .await;
+}

@@ -20,7 +20,7 @@ use crate::{
     local_reads::Readable,
     operation::{OwnUpdate, Projection},
     store::{Applied, Body, Borrowed, Edit, Record, Value},
-    telemetry::{Lookup, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
+    telemetry::{Lookup, NonLocalCause, Op, OperationOutcome, ReplicaOp, ReplicaOutcome},
     tree::Tree,
     update::Compute,
     version::{DRIFT_MAX_MILLIS, Version},
@@ -175,6 +175,34 @@ impl SingleOwner<'_> {
         };
         count.set(count.get() + 1);
         Some(hit)
+    }
+
+    /// Reads the clean copies of keys at one instant, with any kind of value. Returns `None` if a key needs a quorum read.
+    pub fn read_clean_copies(&self, keys: &[Key]) -> Option<Vec<CommandResult>> {
+        let (context, readable) = (self.context, self.readable.as_ref()?);
+        let options = RequestOptions {
+            accepts_local: true,
+            ..self.options
+        };
+        let read = |key: &Key| {
+            readable.has(key).then_some(())?;
+            let done = self
+                .reads
+                .read_locally(key, Projection::Record, options, false);
+            done.ok()
+        };
+        let reads: Vec<_> = keys.iter().map(read).collect::<Option<_>>()?;
+        let versions = keys.iter().zip(&reads).map(|(key, it)| (key, it.version));
+        let now_millis = context.hybrid.now(self.now.wall_millis).millis();
+        context.store.check_clean(versions, now_millis).ok()?;
+        self.has_permits().then_some(reads)
+    }
+
+    /// Counts a result of [`Self::read_clean_copies`] that a client gets.
+    pub fn count_copy(&self, key: &Key, is_hit: bool) {
+        let count = if is_hit { &self.hits } else { &self.misses };
+        count.set(count.get() + 1);
+        self.note_key(key);
     }
 
     /// Whether the permits of local reads still run. Ask after the copies were read.
@@ -335,6 +363,21 @@ impl FastPath {
         if snapshot.is_full(slot) && !snapshot.has_single_owner(slot) {
             self.context.reader.note_reads(1);
         }
+    }
+
+    /// Counts the keys that a transaction reads from quorums. Returns the cause, or `None` if no key has other owners.
+    pub fn count_quorum_reads<'k>(
+        &self,
+        keys: impl Iterator<Item = &'k Key>,
+        accepts_local: bool,
+    ) -> Option<NonLocalCause> {
+        let count = keys.filter(|it| !self.context.is_single_owner(it)).count();
+        let cause = match accepts_local {
+            true => NonLocalCause::SeveralKeys,
+            false => NonLocalCause::Requested,
+        };
+        (self.context.metrics.nonlocal_reads.get(cause)).inc_by(count as u64);
+        (count > 0).then_some(cause)
     }
 
     /// Like [`Self::single_owner`], but the result only reads, and answers from the clean copies of keys that have other owners.

@@ -10,7 +10,10 @@ use crate::{
     key::{Database, Key},
     resp::{
         commands::entry::value_of,
-        execute::requests::{Route, key_of},
+        execute::{
+            multi_key::value_or_null,
+            requests::{Form, Route, key_of},
+        },
         wire::{
             numbers::{integer, integer_text},
             reply::{Protocol, Reply, write_bytes, write_length},
@@ -69,6 +72,39 @@ pub(super) fn add(owner: &SingleOwner<'_>, key: &Key, increment: i64) -> Option<
 }
 
 impl Route {
+    /// `None` if there are too many names, or one is too long.
+    #[inline]
+    fn keys_of(&self, database: Database, names: &[Bytes]) -> Option<SmallVec<Key, USUAL_KEYS>> {
+        if names.len() > KEYS_MAX {
+            return None;
+        }
+        let mut keys = SmallVec::with_capacity(names.len());
+        for name in names {
+            keys.push(key_of(&self.guard.limits, database, name.clone()).ok()?);
+        }
+        Some(keys)
+    }
+
+    /// Executes MGET as a local read, if the store cannot lend one of its values. Returns `None` if there is no memory for the reply.
+    pub(in crate::resp) fn get_many_locally(
+        &self,
+        owner: &SingleOwner<'_>,
+        database: Database,
+        names: &[Bytes],
+    ) -> Option<Reply> {
+        let keys = self.keys_of(database, names)?;
+        let reads = owner.read_clean_copies(&keys)?;
+        let hits = Vec::from_iter(reads.iter().map(|it| it.found));
+        let values = reads
+            .into_iter()
+            .map(|it| value_or_null(Form::Value.reply(it)));
+        let reply = Reply::Array(values.collect());
+        (reply.value_bytes() <= self.guard.limits.max_batch_bytes).then_some(())?;
+        let reply = self.try_reserve(reply)?;
+        (keys.iter().zip(hits)).for_each(|(key, is_hit)| owner.count_copy(key, is_hit));
+        Some(reply)
+    }
+
     /// Executes MGET, and appends its reply to `out`.
     pub(in crate::resp) fn get_many_as_single_owner(
         &self,
@@ -78,13 +114,7 @@ impl Route {
         protocol: Protocol,
         out: &mut BytesMut,
     ) -> Option<()> {
-        if names.len() > KEYS_MAX {
-            return None;
-        }
-        let mut keys = SmallVec::<Key, USUAL_KEYS>::with_capacity(names.len());
-        for name in names {
-            keys.push(key_of(&self.guard.limits, database, name.clone()).ok()?);
-        }
+        let keys = self.keys_of(database, names)?;
         let start = out.len();
         write_length(b'*', keys.len(), out);
         let written = write_values(owner, &keys, protocol, out);

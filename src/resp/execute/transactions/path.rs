@@ -60,6 +60,17 @@ impl Route {
         }
     }
 
+    pub(in crate::resp::execute) fn is_by_key(
+        &self,
+        transaction: &ClientTransaction,
+        now: Monotonic,
+    ) -> bool {
+        matches!(
+            self.path_of(transaction, false, now),
+            TransactionPath::ByKey(_)
+        )
+    }
+
     /// Whether other transactions use this key. A command on it then joins their next group, instead of competing with it.
     #[inline]
     pub(in crate::resp) fn joins_transactions(

@@ -109,7 +109,7 @@ impl ReadCoordinator {
     ///
     /// # Errors
     /// Why the read needs other nodes. `None` if the key has no other owner.
-    pub(super) fn read_locally(
+    pub(in crate::coordinator) fn read_locally(
         &self,
         key: &Key,
         projection: Projection,
