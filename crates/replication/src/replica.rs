@@ -36,8 +36,8 @@ use crate::{
     ring::{slot::Vote, slot_snapshot::PublishedSlots},
     staging::{Purpose, Staging, StagingLimits, Wanted},
     store::{
-        Absence, Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Record, Remnants,
-        ScanPage, Sender, SlotSet, Store, ValuesDigest,
+        Absence, Applied, Eviction, Fingerprint, Inventory, Lookup, NotPromised, Prefetch, Record,
+        Remnants, ScanPage, Sender, SlotSet, Store, ValuesDigest,
     },
     telemetry::traces::{KeyValue, Tracer},
     trace::TraceParent,
@@ -160,8 +160,8 @@ impl Replica {
     pub fn prefetch<'a>(&self, operations: impl Iterator<Item = &'a Operation> + Clone) {
         self.snapshot
             .prefetch(operations.clone().map(|operation| operation.slot));
-        self.store
-            .prefetch(operations.filter_map(|operation| operation.kind.key()));
+        let keys = operations.filter_map(|operation| operation.kind.key());
+        self.store.prefetch(keys, Prefetch::Write);
     }
 
     pub fn handle(&self, operation: &Operation, now: Now) -> OperationReply {

@@ -2,7 +2,7 @@
 
 /// What a prefetch is for. Each purpose needs more memory than the one before it.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Prefetch {
+pub enum Prefetch {
     /// The index cells, the slot's state for local reads, and the head of the record.
     Version,
     /// Also the value.

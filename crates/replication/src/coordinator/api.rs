@@ -12,6 +12,7 @@ use crate::{
     key::{Key, Slot},
     protocol::Feature,
     ring::RingMember,
+    store::Prefetch,
     survey::{Survey, SurveyResult},
     telemetry::Op,
     transport::{LinkState, flow::LinkPermit},
@@ -120,7 +121,7 @@ impl Coordinator {
 
     /// Like [`Self::prefetch`], before local reads, which need no slots.
     pub fn prefetch_for_local_reads<'a>(&self, keys: impl Iterator<Item = &'a Key>) {
-        self.context.store.prefetch_for_reads(keys);
+        self.context.store.prefetch(keys, Prefetch::Read);
     }
 
     /// Like [`Self::prefetch`], before atomic updates.

@@ -60,7 +60,7 @@ use crate::{
     replica::chains::Chains,
     ring::slot_snapshot::SlotSnapshot,
     staging::Staging,
-    store::{Base, Body, Record, Store},
+    store::{Base, Body, Prefetch, Record, Store},
     telemetry::{Metrics, PeerRequests, traces::Tracer},
     transport::{PeerTransport, flow::FlowControl},
     update::{Function, ValueLimits},
@@ -267,14 +267,14 @@ impl CoordinatorContext {
         if self.reader.is_reading() {
             self.chains.prefetch(keys.clone());
         }
-        self.store.prefetch(keys);
+        self.store.prefetch(keys, Prefetch::Write);
     }
 
     /// Like [`Self::prefetch`], before atomic updates.
     pub(super) fn prefetch_for_updates<'a>(&self, keys: impl Iterator<Item = &'a Key> + Clone) {
         let snapshot = self.map.snapshot.load();
         snapshot.prefetch(keys.clone().map(|key| snapshot.slot(key)));
-        self.store.prefetch_for_updates(keys);
+        self.store.prefetch(keys, Prefetch::Update);
     }
 
     /// Whether this node's rounds on a key have receipt lists. It needs none if it is the only owner.

@@ -11,7 +11,7 @@ use crate::{
     receipts::ReceiptList,
     ring::slot::Vote,
     staging::{Purpose, Wanted},
-    store::{Applied, Base, Known, Lookup, NotPromised, PREFETCHED_KEYS, Record},
+    store::{Applied, Base, Known, Lookup, NotPromised, PREFETCHED_KEYS, Prefetch, Record},
     version::Version,
 };
 
@@ -111,7 +111,7 @@ impl Replica {
         for some in proposal.keys.chunks(PREFETCHED_KEYS) {
             self.snapshot.prefetch(some.iter().map(|it| it.slot));
             self.store
-                .prefetch_for_updates(some.iter().map(|it| &it.key));
+                .prefetch(some.iter().map(|it| &it.key), Prefetch::Update);
         }
         let snapshot = self.snapshot.load();
         if !proposal.keys.iter().all(|it| {
