@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, sync::atomic::Ordering};
 
-use super::{Connection, PendingCommand, window::Place};
+use super::{Connection, PendingCommand, local_reads, window::Place};
 use crate::{
     clock::Monotonic,
     coordinator::Command,
@@ -87,6 +87,7 @@ impl Connection {
         let next = self.pending.front()?;
         if previous != Some(CommandPath::SingleOwner) {
             if next.reads_locally
+                && local_reads::is_read(&next.step)
                 && previous != Some(CommandPath::LocalRead)
                 && self.next_local_read().is_some()
             {

@@ -75,9 +75,7 @@ impl<S> Frames<S> {
 impl<S: AsyncRead + AsyncWrite + Unpin> Frames<S> {
     /// Appends a message to the write buffer.
     pub fn send(&mut self, message: Logged<impl Message>) {
-        let message = message.into_inner();
-        self.outgoing.reserve(LENGTH_BYTES + message.encoded_len());
-        self.send_frame(|out| message.encode_raw(out));
+        self.send_frame(|out| message.into_inner().encode_raw(out));
     }
 
     /// Appends what `put` encodes to the write buffer.
