@@ -34,7 +34,8 @@ async fn a_pipeline_reads_its_own_writes_and_other_keys_locally() {
 }
 
 #[tokio::test]
-async fn mget_is_local_with_large_values_collections_and_values_that_become_stale() {
+async fn reads_of_several_keys_are_local_with_large_values_collections_and_values_that_become_stale()
+ {
     let cluster = Cluster::start(3, Options::default()).await;
     let options = LoadOptions {
         stale_after: Some(Duration::from_hours(1)),
@@ -50,18 +51,17 @@ async fn mget_is_local_with_large_values_collections_and_values_that_become_stal
         .await;
     client.expect("RPUSH list x\r\n", ":1\r\n").await;
     let reply = format!("*4\r\n$100000\r\n{large}\r\n$6\r\nloaded\r\n$-1\r\n$-1\r\n");
-    until("MGET is local", PATIENCE, async || {
+    let commands = "MGET large filled list none\r\nEXISTS large filled\r\n";
+    until("the reads are local", PATIENCE, async || {
         let before = cluster[0]
             .metric("shardcache_local_reads_total", &[])
             .await?;
-        client
-            .expect("MGET large filled list none\r\n".repeat(2), reply.repeat(2))
-            .await;
+        client.expect(commands, format!("{reply}:2\r\n")).await;
         let local = cluster[0]
             .metric("shardcache_local_reads_total", &[])
             .await?
             - before;
-        met(local == 8, local)
+        met(local == 6, local)
     })
     .await;
 }

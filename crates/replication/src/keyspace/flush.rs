@@ -82,39 +82,6 @@ impl Keyspace {
         Ok(xxh3_64(&Vec::from_iter(words.flat_map(u64::to_le_bytes))))
     }
 
-    /// Sends the flushes that any reachable owner knows to the others, and revokes the permits of the unreachable ones. Reads
-    /// then reflect these flushes, even if their coordinators have not finished.
-    ///
-    /// # Errors
-    /// [`RequestError::Unavailable`] if a slot has no quorum, and [`RequestError::Unknown`] if a revocation has failed.
-    pub async fn complete_flushes(&self, deadline: Monotonic) -> Result<(), RequestError> {
-        let known = self
-            .query_all_slots(&SurveyKind::Clock, Quorum::Reachable, deadline)
-            .await?;
-        let databases = Scope::All.databases().into_iter();
-        let flushed = databases
-            .map(|it| (it, known.flushed[usize::from(it.number())]))
-            .filter(|(_, version)| *version != Version::default());
-        let subject = SurveyKind::Flush(flushed.collect());
-        let coverage = self
-            .query_all_slots(&subject, Quorum::Reachable, deadline)
-            .await?;
-        self.conclude_flush(coverage).await
-    }
-
-    /// Makes sure that the owners that have not answered a flush stop reading locally, and learn of it.
-    async fn conclude_flush(&self, coverage: Coverage) -> Result<(), RequestError> {
-        let snapshot = self.context.map.snapshot.load();
-        let configurations = snapshot.slots().filter_map(|it| snapshot.configuration(it));
-        let is_stable =
-            !coverage.has_readers || self.revoke_absent(configurations, &coverage.answered).await;
-        self.schedule_repair(coverage.answered);
-        is_stable.then_some(()).ok_or(RequestError::Unknown {
-            stored: 0,
-            needed: 1,
-        })
-    }
-
     async fn remove_all(&self, scope: Scope, deadline: Monotonic) -> Result<(), RequestError> {
         self.coordinator.check_logs_of_all_slots()?;
         self.query_all_slots(&SurveyKind::Clock, Quorum::Read, deadline)
@@ -151,7 +118,15 @@ impl Keyspace {
                 }
             })?;
             if coverage.promised <= Some(version) {
-                return self.conclude_flush(coverage).await;
+                let snapshot = self.context.map.snapshot.load();
+                let configurations = snapshot.slots().filter_map(|it| snapshot.configuration(it));
+                let is_stable = !coverage.has_readers
+                    || self.revoke_absent(configurations, &coverage.answered).await;
+                self.schedule_repair(coverage.answered);
+                return is_stable.then_some(()).ok_or(RequestError::Unknown {
+                    stored: 0,
+                    needed: 1,
+                });
             }
             if self.context.clock.monotonic() >= deadline {
                 let (stored, needed) = (0, 1);
@@ -174,8 +149,8 @@ impl Keyspace {
         }
     }
 
-    /// Queries all slots until a quorum of each slot's owners has answered. With [`Quorum::Flush`], stops early if an
-    /// owner has promised a ballot above the flush version.
+    /// Queries all slots until a quorum of each slot's owners has answered. Stops early if an owner has promised a
+    /// ballot above the flush version.
     ///
     /// # Errors
     /// [`Unavailable::NoQuorum`] with the number of owners that have answered, or [`Unavailable::Joining`].
@@ -207,9 +182,7 @@ impl Keyspace {
             coverage.answered.append(&mut tally.answered);
             let promised = tally.replies.iter().map(|reply| reply.result.promised);
             coverage.promised = promised.max().flatten().max(coverage.promised);
-            // A node without a vote may have the flushes of another ring.
-            let voters = tally.replies.iter().filter(|it| it.counts());
-            for (database, version) in voters.flat_map(|it| &it.result.flushed) {
+            for (database, version) in tally.replies.iter().flat_map(|it| &it.result.flushed) {
                 let last = &mut coverage.flushed[usize::from(database.number())];
                 *last = (*last).max(*version);
             }

@@ -147,7 +147,7 @@ impl Tally {
 
     /// Whether `subject` is a flush, and an owner has promised a ballot above its version. The flush must then be repeated.
     pub(super) fn is_overtaken(&self, subject: &SurveyKind) -> bool {
-        let (SurveyKind::Flush(flushed), Quorum::Flush) = (subject, self.quorum) else {
+        let SurveyKind::Flush(flushed) = subject else {
             return false;
         };
         let promised = self

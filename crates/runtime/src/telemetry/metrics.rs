@@ -184,7 +184,7 @@ metrics! {
     writes_queued: Counter,
     /// Reads of keys that this node has answered from its own copies, although they have other owners.
     local_reads: Counter,
-    /// Reads of keys that have needed messages between nodes, by the cause.
+    /// Reads of keys that have needed messages between nodes, by the cause. Does not count the keys of transactions that can never be local.
     nonlocal_reads: Handles<NonLocalCause, Counter>,
     /// Slots that this node may read locally. 0 while it asks for no permits.
     local_read_slots: Gauge,

@@ -15,8 +15,8 @@ use crate::{
 };
 
 impl SingleOwner<'_> {
-    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners, an intent or an envelope, or is in
-    /// doubt. With `is_lookup`, the read counts as a hit or a miss.
+    /// Reads a key for [`Self::commit`]. Returns `None` if the key has other owners or an intent, or is in doubt. Only local
+    /// reads accept an envelope. With `is_lookup`, the read counts as a hit or a miss.
     pub fn read(&self, key: &Key, is_lookup: bool) -> Option<KeyRead> {
         let (context, wall_millis) = (self.context, self.wall_millis());
         if !self.may_read(key) {
@@ -41,7 +41,16 @@ impl SingleOwner<'_> {
             None => context.store.read(key, now_millis),
         };
         let (version, hit, mark) = match found {
-            Lookup::Hit(record) if record.value().is_some_and(is_envelope) => return None,
+            Lookup::Hit(record) if record.value().is_some_and(is_envelope) => {
+                self.readable.as_ref()?;
+                let version = record.version;
+                let mut read = CommandResult {
+                    hit: context.hit(record, wall_millis),
+                    ..CommandResult::default()
+                };
+                read.open_envelope();
+                (Some(version), read.hit, None)
+            }
             Lookup::Hit(record) => (Some(record.version), context.hit(record, wall_millis), None),
             Lookup::Miss(absence) => (absence.known(), None, absence.mark()),
             Lookup::Intent(_) | Lookup::InDoubt => return None,
