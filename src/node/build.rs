@@ -127,7 +127,6 @@ impl Node {
         let stable = crate::frontend::stable_changes::report_stable_changes(
             Arc::clone(&self.notifications),
             Arc::clone(&status.coordinator),
-            self.keyspace(),
             Arc::clone(&self.context.clock),
         );
         spawn("stable changes", Box::pin(stable));

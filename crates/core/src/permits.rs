@@ -48,6 +48,8 @@ pub enum PermitMessage {
     Revoke { reader: NodeId },
     /// The reader's copies of the keys at these positions in the store may be outdated.
     Invalidate { positions: Vec<u64> },
+    /// Any of the reader's copies may be outdated.
+    Reset,
     /// These records are stable. `chain` identifies a chain of the sender that has ended.
     Stable {
         records: Vec<(u64, Version)>,
@@ -61,7 +63,7 @@ impl PermitMessage {
     /// The size of the lists in the message, in bytes.
     pub fn payload_bytes(&self) -> usize {
         match self {
-            Self::Request { .. } | Self::Release { .. } | Self::Revoke { .. } => 0,
+            Self::Request { .. } | Self::Release { .. } | Self::Revoke { .. } | Self::Reset => 0,
             Self::Invalidate { positions } => size_of_val(&positions[..]),
             Self::Stable { records, .. } => size_of_val(&records[..]),
             Self::Compare { digests } => size_of_val(&digests[..]),

@@ -143,6 +143,7 @@ pub mod permit_message {
         Stable = 4,
         /// Has `slots` and `digests`.
         Compare = 5,
+        Reset = 6,
     }
     impl Kind {
         /// String value of the enum field names used in the ProtoBuf definition.
@@ -157,6 +158,7 @@ pub mod permit_message {
                 Self::Invalidate => "INVALIDATE",
                 Self::Stable => "STABLE",
                 Self::Compare => "COMPARE",
+                Self::Reset => "RESET",
             }
         }
         /// Creates an enum from field names used in the ProtoBuf definition.
@@ -168,6 +170,7 @@ pub mod permit_message {
                 "INVALIDATE" => Some(Self::Invalidate),
                 "STABLE" => Some(Self::Stable),
                 "COMPARE" => Some(Self::Compare),
+                "RESET" => Some(Self::Reset),
                 _ => None,
             }
         }

@@ -2,7 +2,7 @@
 
 use std::{sync::mpsc, time::Duration};
 
-use shard_cache_node::{grpc::cache::CacheApi, telemetry::NonLocalCause};
+use shard_cache_node::{grpc::cache::CacheApi, key::Key, telemetry::NonLocalCause};
 use shard_cache_proto::cache::{SetRequest, set_request::Data};
 use shard_cache_sim::world::{HostId, HostState, network::Path};
 use tonic::metadata::MetadataMap;
@@ -164,40 +164,71 @@ fn no_change_is_missed_behind_broken_links() {
     }
 }
 
-#[test]
-fn a_client_with_bcast_keeps_no_flushed_value_behind_a_broken_link() {
+/// A client of node 0 with `BCAST`, which reloads the key `a` on another connection after each invalidation. Node 1 cannot reach
+/// node 0, and is paused after its change has reached node 2, so that it revokes the permits of node 0 late. Returns the reloads.
+fn reloads_behind_a_broken_link(change: &'static str, tracks_before: bool) -> Vec<String> {
     let cluster = cluster_of(3);
     connect(&cluster, 0, 1, true);
     run_for(&cluster.world, Duration::from_secs(10));
     cluster.execute(2, "SET a 1");
-    let (sender, invalidations) = mpsc::channel();
-    let _tracking = cluster.spawn(0, |mut client| async move {
-        execute(&mut client, "HELLO 3; CLIENT TRACKING ON BCAST").await;
-        drop(sender.send(client));
-    });
+    // The first registration after the cut waits for node 1.
+    cluster.execute(0, "CLIENT TRACKING ON BCAST PREFIX other");
+    let track = || {
+        let client = cluster.spawn(0, |mut client| async move {
+            execute(&mut client, "HELLO 3; CLIENT TRACKING ON BCAST").await;
+            client
+        });
+        let tracking = (0..5000).find_map(|_| {
+            run_for(&cluster.world, Duration::from_millis(1));
+            client.try_recv().ok()
+        });
+        tracking.unwrap()
+    };
+    let mut tracking = tracks_before.then(track);
     run_for(&cluster.world, Duration::from_secs(5));
-    let mut tracking = invalidations.try_recv().unwrap();
-    let mut kept = until_local(&cluster, "GET a");
-    assert_eq!(kept, "$1\r\n1");
-    tracking.take_pushes();
+    assert_eq!(until_local(&cluster, "GET a"), "$1\r\n1");
+    tracking.iter_mut().for_each(|it| drop(it.take_pushes()));
 
-    let flush = cluster.spawn(1, |mut client| async move {
-        execute(&mut client, "FLUSHDB").await
-    });
-    // The coordinator is paused after the flush has reached node 2, and before it revokes the permits of node 0.
-    run_for(&cluster.world, ROUND_TRIP * 2);
-    cluster.world.pause(HostId(1), Duration::from_millis(300));
-    let mut reloads = Vec::new();
+    let changed = cluster.spawn(
+        1,
+        |mut client| async move { execute(&mut client, change).await },
+    );
+    let state = || {
+        let store = cluster.nodes[2].store();
+        (store.flushed(), store.newest_version(&Key::new("a".into())))
+    };
+    let before = state();
+    while state() == before {
+        run_for(&cluster.world, Duration::from_millis(1));
+    }
+    cluster.world.pause(HostId(1), Duration::from_millis(400));
+    let reload = || promptly(&cluster, 0, "GET a").0;
+    let mut tracking = tracking.unwrap_or_else(track);
+    let mut reloads = Vec::from_iter((!tracks_before).then(reload));
     for _ in 0..3000 {
         run_for(&cluster.world, Duration::from_millis(1));
         if !tracking.take_pushes().is_empty() {
-            kept = promptly(&cluster, 0, "GET a").0;
-            reloads.push(kept.clone());
+            reloads.push(reload());
         }
     }
-    assert_eq!(flush.try_recv().unwrap(), "+OK");
-    assert_eq!(reloads[0], "$1\r\n1", "the first reload precedes the flush");
-    assert_eq!(kept, "$-1", "{reloads:?}");
+    assert!(!changed.try_recv().unwrap().starts_with('-'), "{change}");
+    reloads
+}
+
+#[test]
+fn a_client_with_bcast_keeps_no_old_value_behind_a_broken_link() {
+    for change in ["FLUSHDB", "SET a 2 PX 1"] {
+        let reloads = reloads_behind_a_broken_link(change, true);
+        assert_eq!(reloads.last().unwrap(), "$-1", "{change}: {reloads:?}");
+    }
+}
+
+#[test]
+fn a_client_that_turns_bcast_on_during_a_change_keeps_no_old_value() {
+    for (change, current) in [("FLUSHDB", "$-1"), ("SET a 2", "$1\r\n2")] {
+        let reloads = reloads_behind_a_broken_link(change, false);
+        assert_eq!(reloads.last().unwrap(), current, "{change}: {reloads:?}");
+    }
 }
 
 #[test]

@@ -52,9 +52,14 @@ impl Tracking {
         options.prefixes = options.watched_prefixes();
         let confirmed = options.is_broadcast.then(|| {
             let listener = Arc::clone(&tracker) as Arc<dyn Listener>;
-            port.guard
-                .notifications
-                .watch_prefixes(&options.prefixes, client.id, &listener)
+            let coordinator = Arc::clone(&port.guard.coordinator);
+            let reset_readers = async move { coordinator.permits.reset_readers().await };
+            port.guard.notifications.watch_prefixes(
+                &options.prefixes,
+                client.id,
+                &listener,
+                reset_readers,
+            )
         });
         let confirmed = confirmed.transpose()?;
         tracker.start(options.redirect, options.skips_own_writes);

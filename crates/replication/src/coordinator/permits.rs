@@ -102,6 +102,16 @@ impl PermitCoordinator {
                     .for_each(|it| context.store.invalidate(it, stamp));
                 None
             }
+            PermitMessage::Reset => {
+                context.hybrid.stamp(now.wall_millis);
+                let snapshot = context.map.snapshot.load();
+                for slot in snapshot.slots().filter(|it| snapshot.is_full(*it)) {
+                    context
+                        .store
+                        .reset(slot, || context.hybrid.now(now.wall_millis));
+                }
+                None
+            }
             PermitMessage::Stable { records, chain } => {
                 context.take_stable(&records, chain);
                 None

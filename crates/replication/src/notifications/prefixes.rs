@@ -6,7 +6,7 @@
 //!
 //! With local reads, an owner that has not reported a write may still return the old value. The listener is then told when all
 //! owners have reported it. If a report of a write or a flush is missing at the tick, the listener is told anyway, and again
-//! after this node has made the change stable.
+//! after this node has made the change stable. Changes that may not have been reported need a reset of all readers.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,10 +40,10 @@ struct Reports {
 }
 
 /// Changes of which listeners were told, although a read may still return the old values.
-#[derive(Default, PartialEq, Eq, Debug)]
 pub struct UnstableChanges {
     pub keys: Vec<(Bytes, Revision)>,
-    pub has_flush: bool,
+    /// Whether any other key may have changed too.
+    pub has_all: bool,
 }
 
 pub(super) struct WatchedPrefixes {
@@ -53,13 +53,14 @@ pub(super) struct WatchedPrefixes {
     due: BTreeSet<Bytes>,
     /// The keys of [`UnstableChanges`].
     unstable: BTreeMap<Bytes, Revision>,
-    /// Whether `unstable` has had no room for a key since it was last empty.
-    has_overflowed: bool,
     /// The nodes that have reported each flush since the last tick, until all have.
     flush_reports: BTreeMap<(Database, Version), BTreeSet<NodeId>>,
-    has_unstable_flush: bool,
+    /// See [`UnstableChanges::has_all`].
+    is_all_unstable: bool,
+    /// The prefixes for which the readers were reset after their registration.
+    established: BTreeSet<Bytes>,
     /// Whether the next tick tells all listeners that any key may have changed.
-    pub(super) is_flush_due: bool,
+    is_flush_due: bool,
 }
 
 impl Default for WatchedPrefixes {
@@ -69,9 +70,9 @@ impl Default for WatchedPrefixes {
             recent: LruCache::unbounded_with_hasher(FixedState::default()),
             due: BTreeSet::new(),
             unstable: BTreeMap::new(),
-            has_overflowed: false,
             flush_reports: BTreeMap::new(),
-            has_unstable_flush: false,
+            is_all_unstable: false,
+            established: BTreeSet::new(),
             is_flush_due: false,
         }
     }
@@ -112,10 +113,39 @@ impl WatchedPrefixes {
             listeners.remove(&id);
             !listeners.is_empty()
         });
+        self.established
+            .retain(|it| self.listeners.contains_key(it));
         if self.listeners.is_empty() {
             *self = Self::default();
         }
         self.listeners.len() < before
+    }
+
+    pub(super) fn are_established(&self, prefixes: &[Bytes]) -> bool {
+        prefixes.iter().all(|it| self.established.contains(it))
+    }
+
+    /// Ignores the prefixes that this listener has given up meanwhile.
+    pub(super) fn establish(&mut self, prefixes: &[Bytes], id: ClientId) {
+        let is_watched = |it: &&Bytes| {
+            self.listeners
+                .get(*it)
+                .is_some_and(|all| all.contains_key(&id))
+        };
+        self.established
+            .extend(prefixes.iter().filter(is_watched).cloned());
+    }
+
+    /// Notes that any key may have changed without a report.
+    pub(super) fn note_gap(&mut self) {
+        if !self.is_empty() {
+            (self.is_flush_due, self.is_all_unstable) = (true, true);
+        }
+    }
+
+    /// Makes the next tick tell all listeners that any key may have changed.
+    pub(super) const fn tell_all_soon(&mut self) {
+        self.is_flush_due = true;
     }
 
     /// The listeners of a key in its stored form.
@@ -181,11 +211,11 @@ impl WatchedPrefixes {
         write_quorum: usize,
     ) {
         if revision < reports.newest {
-            return self.tell(key, revision);
+            return self.tell_superseded(key, revision, reports.newest);
         }
         if revision > reports.newest {
             if self.due.contains(key) {
-                self.tell(key, reports.newest);
+                self.tell_superseded(key, reports.newest, revision);
             }
             reports.newest = revision;
             reports.owners.clear();
@@ -222,10 +252,18 @@ impl WatchedPrefixes {
                 self.tell_unsettled(key, reports.newest);
             }
         }
-        self.has_unstable_flush |= !std::mem::take(&mut self.flush_reports).is_empty();
+        self.is_all_unstable |= !std::mem::take(&mut self.flush_reports).is_empty();
         if std::mem::take(&mut self.is_flush_due) {
             let listeners: BTreeMap<_, _> = self.listeners.values().flatten().collect();
             listeners.values().for_each(|it| it.changed(&Change::All));
+        }
+    }
+
+    /// A newer write is told again when it is stable, which covers this one. The end of a value is not.
+    fn tell_superseded(&mut self, key: &Bytes, revision: Revision, newer: Revision) {
+        match newer.has_ended {
+            true => self.tell_unsettled(key.clone(), revision),
+            false => self.tell(key, revision),
         }
     }
 
@@ -238,23 +276,20 @@ impl WatchedPrefixes {
         if self.unstable.len() < RECENT_KEYS_MAX {
             self.unstable.insert(key, revision);
         } else {
-            (self.has_overflowed, self.is_flush_due) = (true, true);
+            self.unstable.clear();
+            self.note_gap();
         }
     }
 
     pub(super) fn has_unstable(&self) -> bool {
-        !self.unstable.is_empty() || self.has_unstable_flush
+        !self.unstable.is_empty() || self.is_all_unstable
     }
 
-    /// Removes the unstable changes, with at most `count` keys. Call this when those of the previous call are stable.
+    /// Removes the unstable changes, with at most `count` keys.
     pub(super) fn take_unstable(&mut self, count: usize) -> Option<UnstableChanges> {
-        if self.unstable.is_empty() {
-            // The reads of the queued keys have revoked the readers that could have missed the other keys.
-            self.is_flush_due |= std::mem::take(&mut self.has_overflowed);
-        }
         self.has_unstable().then(|| UnstableChanges {
             keys: Vec::from_iter(std::iter::from_fn(|| self.unstable.pop_first()).take(count)),
-            has_flush: std::mem::take(&mut self.has_unstable_flush),
+            has_all: std::mem::take(&mut self.is_all_unstable),
         })
     }
 
@@ -350,24 +385,35 @@ mod tests {
             }
             prefixes.tick();
             assert_eq!(log.take(), [Change::All]);
-            prefixes.take_unstable(1).is_some_and(|it| it.has_flush)
+            prefixes.take_unstable(1).is_some_and(|it| it.has_all)
         });
         assert_eq!(is_unstable, [false, true]);
     }
 
     #[test]
-    fn after_too_many_unstable_keys_all_are_invalidated_again_when_the_queue_is_empty() {
+    fn a_write_stays_unstable_if_its_value_ends_before_the_tick() {
+        let reports = [written(5), Revision::ended(written(5).version)];
+        for order in [[0, 1], [1, 0]] {
+            let (mut prefixes, _log) = watched();
+            for index in order {
+                prefixes.report(&KEY, reports[index], Some(NodeId(index as u64)), 2, 3);
+            }
+            prefixes.tick();
+            assert_eq!(prefixes.take_unstable(2).unwrap().keys, [(KEY, written(5))]);
+        }
+    }
+
+    #[test]
+    fn too_many_unstable_keys_make_all_keys_unstable() {
         let (mut prefixes, log) = watched();
         for number in 0..=RECENT_KEYS_MAX {
             let key = format!("user:{number}");
             prefixes.report(key.as_bytes(), written(5), Some(NodeId(1)), 2, 3);
         }
-        let rounds = [(); 3].map(|()| {
-            prefixes.tick();
-            let is_told = log.take().contains(&Change::All);
-            (is_told, prefixes.take_unstable(usize::MAX).is_some())
-        });
-        assert_eq!(rounds, [(true, true), (false, false), (true, false)]);
+        prefixes.tick();
+        assert!(log.take().contains(&Change::All));
+        let unstable = prefixes.take_unstable(1).unwrap();
+        assert!(unstable.has_all && unstable.keys.is_empty());
     }
 
     #[test]

@@ -195,7 +195,9 @@ impl Notifications {
         announce(peer, topics, prefixes, events);
         let had_watches = std::mem::take(&mut peer.has_watches);
         // Reads do not use a peer whose link is down, so its changes do not matter until it is back.
-        state.prefixes.is_flush_due |= !(peer.is_failing && self.is_down(node));
+        if !(peer.is_failing && self.is_down(node)) {
+            state.prefixes.note_gap();
+        }
         if had_watches {
             state.keys.lose_where(|it| it.asked.contains(&node));
         }
@@ -402,7 +404,9 @@ impl Notifications {
                 OnReceipt::ConfirmWatch(key, _) => state.keys.lose(&key),
                 OnReceipt::ConfirmPrefixes(waiter) => {
                     let is_awaited = waiter.is_some_and(|waiter| waiter.send(receipt).is_ok());
-                    state.prefixes.is_flush_due |= !is_awaited;
+                    if !is_awaited {
+                        state.prefixes.note_gap();
+                    }
                 }
                 OnReceipt::Ignore => {}
             }

@@ -108,7 +108,8 @@ impl Notifications {
     }
 
     /// Tells `listener` of all changes of keys whose names begin with one of these prefixes, in any database. The
-    /// future completes when all responsive peers report such changes.
+    /// future completes when all responsive peers report such changes. For a new prefix, it then awaits `reset_readers`, because
+    /// a reader may lack a change that was stored before.
     ///
     /// # Errors
     /// [`TooManyPrefixes`]. Nothing has changed.
@@ -117,6 +118,7 @@ impl Notifications {
         prefixes: &[Bytes],
         id: ClientId,
         listener: &Arc<dyn Listener>,
+        reset_readers: impl Future<Output = ()> + Send + 'static,
     ) -> Result<BoxFuture<()>, TooManyPrefixes> {
         let mut awaited = Vec::new();
         let (state, now) = (&mut *self.state(), self.context.clock.monotonic());
@@ -131,10 +133,15 @@ impl Notifications {
             );
             peer.send(notice.clone(), OnReceipt::ConfirmPrefixes(Some(sender)));
         }
+        let new = (!state.prefixes.are_established(prefixes)).then(|| prefixes.to_vec());
         let this = Arc::clone(self);
-        Ok(Box::pin(
-            async move { drop(this.await_receipts(awaited).await) },
-        ))
+        Ok(Box::pin(async move {
+            drop(this.await_receipts(awaited).await);
+            if let Some(prefixes) = new {
+                reset_readers.await;
+                this.state().prefixes.establish(&prefixes, id);
+            }
+        }))
     }
 
     /// Makes this node's store report changes under its prefixes. Returns the notice that asks peers for the same.
@@ -227,7 +234,9 @@ impl Notifications {
                         .root(slot)
                         .is_some_and(|it| Some(it) != snapshot.root(slot))
                 });
-            state.prefixes.is_flush_due |= has_lost_slots;
+            if has_lost_slots {
+                state.prefixes.tell_all_soon();
+            }
         }
         if state.keys.len() == 0 && state.keys.ended.is_empty() {
             state
@@ -255,7 +264,9 @@ impl Notifications {
 
     pub fn report_stable(&self, changes: &UnstableChanges) {
         let prefixes = &mut self.state().prefixes;
-        prefixes.is_flush_due |= changes.has_flush;
+        if changes.has_all {
+            prefixes.tell_all_soon();
+        }
         for (key, revision) in &changes.keys {
             prefixes.tell(key, *revision);
         }

@@ -5,6 +5,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     future::pending,
     pin::pin,
+    sync::Arc,
     time::Duration,
 };
 
@@ -202,6 +203,26 @@ impl PermitCoordinator {
             || !join_all(absent.iter().map(|it| self.revoke(*it, answered)))
                 .await
                 .contains(&false)
+    }
+
+    /// Ensures that no local read misses a change that a write quorum has stored by now, even if that change is not stable. Resets
+    /// the slots of all members, and revokes the permits of those that do not answer.
+    pub async fn reset_readers(&self) {
+        if !self.are_permits_supported() {
+            return;
+        }
+        let view = Arc::clone(&self.context.view.borrow());
+        let members = view.members.iter().filter(|it| !it.has_left());
+        let members = Vec::from_iter(members.map(|it| it.node_id));
+        let resets = (members.iter()).map(|it| self.call(*it, PermitMessage::Reset, CALL_TIMEOUT));
+        let (mut absent, mut answered) = (Vec::new(), Vec::new());
+        for (member, reply) in members.iter().zip(join_all(resets).await) {
+            match reply {
+                Some(OperationReply::Accepted) => answered.push(*member),
+                _ => absent.push(*member),
+            }
+        }
+        self.revoke_absent(&absent, &answered).await;
     }
 
     /// Revokes the permits of a reader again if it is a member that answers this node later than its grantors do, or not at all.

@@ -32,6 +32,7 @@ pub(super) fn encode(message: PermitMessage) -> peer::PermitMessage {
             encoded.positions = positions;
             Kind::Invalidate
         }
+        PermitMessage::Reset => Kind::Reset,
         PermitMessage::Stable { records, chain } => {
             let versions = records
                 .iter()
@@ -66,6 +67,7 @@ pub(super) fn decode(message: peer::PermitMessage) -> Result<PermitMessage, Malf
             Kind::Invalidate => PermitMessage::Invalidate {
                 positions: message.positions,
             },
+            Kind::Reset => PermitMessage::Reset,
             Kind::Stable => {
                 let versions = message.versions.as_chunks().0.iter();
                 let versions =
@@ -133,6 +135,7 @@ mod tests {
             },
             PermitMessage::Release { reader },
             PermitMessage::Revoke { reader },
+            PermitMessage::Reset,
             PermitMessage::Invalidate {
                 positions: vec![1, u64::MAX],
             },
