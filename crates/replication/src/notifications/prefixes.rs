@@ -274,7 +274,8 @@ impl WatchedPrefixes {
             return;
         }
         if self.unstable.len() < RECENT_KEYS_MAX {
-            self.unstable.insert(key, revision);
+            let newest = self.unstable.entry(key).or_insert(revision);
+            *newest = revision.max(*newest);
         } else {
             self.unstable.clear();
             self.note_gap();
