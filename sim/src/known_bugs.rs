@@ -109,7 +109,7 @@ const CASES: &[Case] = &[
 const WHOLE_RUNS: &[(PlantedBug, u64, u64)] = &[
     (PlantedBug::PlainForgotten, 4, 30),
     (PlantedBug::ReadersUnnamed, 0, 30),
-    (PlantedBug::InvalidationIgnored, 0, 30),
+    (PlantedBug::InvalidationIgnored, 6, 30),
     (PlantedBug::RevocationNotAwaited, 0, 30),
     (PlantedBug::RevocationIgnored, 0, 30),
     (PlantedBug::FetchStored, 51, 30),
