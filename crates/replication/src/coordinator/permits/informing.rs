@@ -27,6 +27,8 @@ use crate::{
 /// A reader is silent if it has not answered an invalidation in this time, plus the shortest round trip to a peer.
 const INVALIDATION_WAIT: Duration = Duration::from_millis(40);
 const CALL_TIMEOUT: Duration = Duration::from_millis(500);
+/// `CLIENT TRACKING` waits for receipts, a reset and a revocation in turn. While a node fails, all three must fit into a second.
+const RESET_TIMEOUT: Duration = Duration::from_millis(200);
 /// The pause before another attempt, if neither the reader nor all its grantors have answered.
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
 /// While this node cannot inform a reader promptly, it repeats the revocation at this interval. Otherwise the reader would get
@@ -214,7 +216,7 @@ impl PermitCoordinator {
         let view = Arc::clone(&self.context.view.borrow());
         let members = view.members.iter().filter(|it| !it.has_left());
         let members = Vec::from_iter(members.map(|it| it.node_id));
-        let resets = (members.iter()).map(|it| self.call(*it, PermitMessage::Reset, CALL_TIMEOUT));
+        let resets = (members.iter()).map(|it| self.call(*it, PermitMessage::Reset, RESET_TIMEOUT));
         let (mut absent, mut answered) = (Vec::new(), Vec::new());
         for (member, reply) in members.iter().zip(join_all(resets).await) {
             match reply {
