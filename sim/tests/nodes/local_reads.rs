@@ -198,9 +198,11 @@ fn reloads_behind_a_broken_link(change: &'static str, tracks_before: bool) -> Ve
         (store.flushed(), store.newest_version(&Key::new("a".into())))
     };
     let before = state();
-    while state() == before {
+    let has_arrived = (0..5000).any(|_| {
         run_for(&cluster.world, Duration::from_millis(1));
-    }
+        state() != before
+    });
+    assert!(has_arrived, "{change} has not reached node 2");
     cluster.world.pause(HostId(1), Duration::from_millis(400));
     let reload = || promptly(&cluster, 0, "GET a").0;
     let mut tracking = tracking.unwrap_or_else(track);
